@@ -6,6 +6,8 @@ mod deploys;
 mod disasters;
 mod endurance;
 mod faults;
+mod features;
+mod namespaces;
 mod pair;
 mod recovery;
 mod writers;

@@ -43,10 +43,7 @@ pub(super) fn a_stack_keeps_the_data_of_its_primary(world: &World) {
 
     notes.pontoon(&format!("stack stop {STACK}")).expect_ok();
     notes.pontoon(&format!("stack start {STACK}")).expect_ok();
-    wait_until("the peer is the primary", || {
-        let is_peer = notes.wait_until_promotable().primary != home;
-        (is_peer || notes.db("switchover").ok).then_some(())
-    });
+    notes.make_the_peer_primary();
 
     world.kill(&home);
     wait_until("the standby is listed as down", || {

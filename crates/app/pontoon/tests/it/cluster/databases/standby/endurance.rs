@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, sleep};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom, SliceRandom};
@@ -17,11 +17,11 @@ use rand::{RngExt, SeedableRng};
 use super::STARTED;
 use super::faults::Target::{Leader, Primary, Standby};
 use super::faults::{Fault, Injector, Kind};
-use super::pair::{NODES, Pair, deploy_shop};
+use super::pair::{ATTEMPTS, NODES, Pair, deploy_shop};
 use super::writers::now;
-use crate::cluster::failure::wait_for_leader;
+use crate::cluster::failure::{leader_seen_by, wait_for_leader};
 use crate::harness::{require, scenario};
-use crate::world::{World, disk_with_room, small_machines};
+use crate::world::{World, disk_with_room, small_machines, wait_until};
 
 const FAULTS: &str = "PONTOON_STANDBY_FAULTS";
 const BUSY_MINUTES: &str = "PONTOON_STANDBY_BUSY_MINUTES";
@@ -69,23 +69,27 @@ pub(super) fn number_in(variable: &str) -> Option<u64> {
 }
 
 fn set_up() -> Option<World> {
-    for program in ["fallocate", "pkill", "python3"] {
+    for program in ["fallocate", "find", "pkill", "python3"] {
         require(program);
     }
     let world = small_machines(&NODES, &["--disk", &disk_with_room(4000).to_string()])?;
     world.form_cluster(&NODES);
     deploy_shop(&world, "LARGE_TRANSACTIONS: 'yes'");
-    // The image's entry point doesn't flush the line that it adds to `pg_hba.conf`.
-    for node in NODES {
-        world.run_inside(node, &["sync", "-f", world.data_dir(node).to_str()?]).expect_ok();
+    let shop = Pair::new(&world, "shop");
+    // On a full disk, the WAL must be the first to need space. So the tables get empty pages.
+    for table in ["writes", "ballast"] {
+        shop.sql(&format!("alter table {table} set (vacuum_truncate = off)"));
+        let insert = format!("insert into {table} select from generate_series(1, 400000)");
+        shop.sql(&format!("begin; {insert}; rollback"));
+        shop.sql(&format!("vacuum {table}"));
     }
-    Pair::new(&world, "shop").ensure_standby();
+    shop.ensure_standby();
     Some(world)
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Round {
-    /// The fault lasts at least until writes have resumed, if they must.
+    /// The fault lasts at least until writes have resumed.
     Lasting(Fault),
     /// The fault ends at a random moment of the failover.
     Brief(Fault),
@@ -104,10 +108,11 @@ impl Round {
         rounds
     }
 
-    /// Returns when the faults have ended.
+    /// Returns when the faults have ended, and the pair is whole again.
     fn run(self, shop: &Pair, injector: &mut Injector, random: &mut StdRng) {
         let roles = shop.wait_until_promotable();
         let leader = wait_for_leader(shop.world, "a");
+        let link = shop.link();
         let mut pause =
             |least, most| sleep(Duration::from_millis(random.random_range(least..most)));
         println!("{self:?}: primary {}, standby {}, leader {leader}", roles.primary, roles.standby);
@@ -115,9 +120,7 @@ impl Round {
             Self::Lasting(fault) => {
                 injector.inject(fault, roles, &leader);
                 pause(3_000, 7_000);
-                if fault.is_survivable() {
-                    shop.wait_for_a_write();
-                }
+                shop.wait_for_a_write();
             }
             Self::Brief(fault) => {
                 injector.inject(fault, roles, &leader);
@@ -126,11 +129,28 @@ impl Round {
             Self::Double(first, second) => {
                 injector.inject(first, roles, &leader);
                 pause(1_000, 4_500);
+                // The first fault may have taken the leader.
+                let leader = match second {
+                    Fault(_, Leader) => wait_until("another node is the leader", || {
+                        leader_seen_by(shop.world, roles.standby).filter(|it| it != roles.primary)
+                    }),
+                    _ => leader.clone(),
+                };
                 injector.inject(second, roles, &leader);
                 pause(1_000, 5_000);
             }
         }
         injector.end_all();
+
+        for node in NODES {
+            shop.world.wait_for_nodes(node, NODES.len());
+        }
+        shop.wait_for_all_writers();
+        shop.wait_until_promotable();
+        if matches!(self, Self::Lasting(fault) if fault.ends_the_link(roles, &leader)) {
+            assert!(shop.link() > link, "{self:?} has left the replication alone");
+        }
+        shop.assert_no_commit_is_lost();
     }
 
     /// The row of the summary.
@@ -158,18 +178,14 @@ fn no_acknowledged_commit_is_lost(world: &World) {
         }
         let round = waiting.pop().unwrap();
         let began = now();
-        round.run(&shop, &mut injector, &mut random);
+        let has_hit = (0..ATTEMPTS).any(|_| {
+            round.run(&shop, &mut injector, &mut random);
+            !injector.take_miss()
+        });
+        assert!(has_hit, "the WAL has never run out of space");
 
-        let ended = Instant::now();
-        for node in NODES {
-            world.wait_for_nodes(node, NODES.len());
-        }
-        shop.wait_for_all_writers();
-        shop.wait_until_promotable();
-        let healed = ended.elapsed();
-        shop.assert_no_commit_is_lost();
         let pause = shop.writers.longest_pause(began);
-        println!("  {number}: {pause:.2} s without writes; promotable {healed:.1?} after the end");
+        println!("  {number}: {pause:.2} s without writes, in a round of {:.0} s", now() - began);
         pauses.entry(round.label()).or_default().push(pause);
     }
 

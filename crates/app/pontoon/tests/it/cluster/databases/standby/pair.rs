@@ -31,11 +31,8 @@ pub(super) fn cluster() -> Option<World> {
 
 /// `variables` are for [`Writers::service`].
 pub(super) fn deploy_shop(world: &World, variables: &str) {
-    let Some(archives) = std::env::var_os("PONTOON_IMAGES").map(PathBuf::from) else {
-        skip("the images are missing: `cargo xtask test` makes them, or PONTOON_IMAGES names them")
-    };
     let shop = Pair::new(world, "shop");
-    shop.pontoon(&format!("image load {}", archives.join("postgres.tar").display())).expect_ok();
+    shop.load_images("postgres");
     // With the engine's name, a writer would count as a database.
     shop.pontoon("image tag postgres:17 client:1").expect_ok();
     shop.db("add postgres:17").expect_ok();
@@ -62,6 +59,11 @@ impl Roles {
             term: pair.status.record.as_ref()?.term,
         })
     }
+
+    /// The node that has no server.
+    pub(super) fn third(self) -> &'static str {
+        NODES.into_iter().find(|node| ![self.primary, self.standby].contains(node)).unwrap()
+    }
 }
 
 /// The database of a stack: `postgres` in `shop`, and `db` in any other.
@@ -83,6 +85,13 @@ impl<'w> Pair<'w> {
 
     pub(super) fn pontoon(&self, line: &str) -> CommandOutput {
         self.world.pontoon(self.manager(), &split_words(line))
+    }
+
+    pub(super) fn load_images(&self, archive: &str) {
+        let Some(archives) = std::env::var_os("PONTOON_IMAGES").map(PathBuf::from) else {
+            skip("the images are missing: `cargo xtask test` makes them, or set PONTOON_IMAGES")
+        };
+        self.pontoon(&format!("image load {}/{archive}.tar", archives.display())).expect_ok();
     }
 
     /// Runs a `db` command for this stack.
@@ -135,6 +144,12 @@ impl<'w> Pair<'w> {
         wait_until("the pair has a record", || Roles::of(&self.stored()?))
     }
 
+    /// Rises whenever the standby needs a new connection.
+    #[track_caller]
+    pub(super) fn link(&self) -> u64 {
+        wait_until("the pair has a record", || Some(self.stored()?.status.record?.link))
+    }
+
     /// A manager that seems silent for a moment doesn't count for the quorum.
     #[track_caller]
     pub(super) fn add_standby(&self) {
@@ -182,6 +197,18 @@ impl<'w> Pair<'w> {
             eprintln!("a switchover has failed: {}", result.err);
         }
         panic!("no switchover has succeeded");
+    }
+
+    /// Moves the primary away from the database's own service, which is the harder case for most
+    /// commands. Needs no writers.
+    #[track_caller]
+    pub(super) fn make_the_peer_primary(&self) -> Roles {
+        let home = wait_until("the pair is read", || self.stored()).spec.home.node;
+        wait_until("the peer is the primary", || {
+            let is_peer = self.wait_until_promotable().primary != home;
+            (is_peer || self.db("switchover").ok).then_some(())
+        });
+        self.wait_until_promotable()
     }
 
     /// Cuts the power of the primary's node until the others' writers commit again. Returns the

@@ -30,6 +30,7 @@ pub(super) fn restores_across_a_failover_are_exact(world: &World) {
     let times = [vec![resumed], random_times(start, 1)].concat();
     assert_restores_are_exact(&shop, start, &times);
     assert_only_the_first_volume_has_backups(&shop);
+    assert_a_switch_gets_a_new_standby(&shop);
     shop.pontoon("backup off --yes").expect_ok();
 }
 
@@ -132,6 +133,21 @@ fn assert_restore_is_exact(shop: &Pair, seconds: f64) {
     let extra = Vec::from_iter(restored.difference(&allowed));
     assert!(extra.is_empty(), "the restore to {time} has {extra:?}");
     assert_eq!(in_copy("show synchronous_standby_names").trim(), "");
+}
+
+/// The old standby has the replaced data, which must never come back.
+fn assert_a_switch_gets_a_new_standby(shop: &Pair) {
+    shop.make_the_peer_primary();
+    let restored = now();
+    shop.db("restore postgres --yes").expect_ok();
+    shop.sql("create table if not exists after_the_restore ()");
+
+    shop.db("switch postgres --yes").expect_ok();
+
+    shop.discard_commits_since(restored);
+    shop.switch_over();
+    assert_eq!(shop.sql("select to_regclass('after_the_restore') is null"), "t");
+    shop.assert_no_commit_is_lost();
 }
 
 /// Its backup has the primary's data, wherever that is.

@@ -1,6 +1,7 @@
 #!/bin/bash
 # Commits rows at $DATABASE_URL, and logs all that psql prints, with the time. A session has no timeout, so it only ends
-# if it's closed or reset. With $LARGE_TRANSACTIONS, a second session keeps large transactions with savepoints open.
+# if it's closed or reset. With $LARGE_TRANSACTIONS, a second session keeps large transactions with savepoints open,
+# and a third one writes a lot of WAL on request.
 trap exit INT TERM
 export PGCONNECT_TIMEOUT=3
 
@@ -19,6 +20,14 @@ large() {
     done
 }
 
+flood() {
+    while sleep 0.2; do
+        [ -e "/shared/flood-$NODE" ] || continue
+        psql "$DATABASE_URL" -Xqc "set synchronous_commit = local;
+            select pg_logical_emit_message(true, 'flood', repeat('x', 8 << 20))" > /dev/null 2>&1
+    done
+}
+
 # sessions STATEMENTS: runs the output of this function in one session after another.
 sessions() {
     while sleep 0.1; do
@@ -29,5 +38,8 @@ sessions() {
 }
 
 sessions small &
-if [ -n "${LARGE_TRANSACTIONS:-}" ]; then sessions large & fi
+if [ -n "${LARGE_TRANSACTIONS:-}" ]; then
+    sessions large &
+    flood &
+fi
 wait

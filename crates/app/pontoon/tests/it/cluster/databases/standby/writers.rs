@@ -59,6 +59,16 @@ impl Writers {
         )
     }
 
+    /// Makes the writer on this node write a lot of WAL, until the closure returns. That needs
+    /// `LARGE_TRANSACTIONS`.
+    pub(super) fn flood<T>(&self, node: &str, during: impl FnOnce() -> T) -> T {
+        let request = self.dir.join(format!("flood-{node}"));
+        fs::write(&request, "").unwrap();
+        let result = during();
+        fs::remove_file(request).unwrap();
+        result
+    }
+
     /// The commits of all writers, or of the one on a node, in the order of their times.
     pub(super) fn acknowledged(&self, node: Option<&str>) -> Vec<Write> {
         let prefix = node.map(|node| format!("{node}-")).unwrap_or_default();
