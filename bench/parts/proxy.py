@@ -382,6 +382,8 @@ class Comparison:
         """Returns the requests per second, their p99 in ms, and the CPU time of each in µs."""
         seconds, before = math.ceil(self.options.seconds), cpu_seconds(self.pids[name])
         rate, p99 = run_load(self.made, load, ports, seconds)
+        if not rate:
+            raise RuntimeError(f"{name} has answered no request of `{load}`; raise --seconds")
         return rate, p99, (cpu_seconds(self.pids[name]) - before) / (rate * seconds) * 1e6
 
     def add_rows(self, title: str, load: str, ports: dict[str, tuple[int, int]]) -> None:
