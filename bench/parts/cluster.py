@@ -114,15 +114,15 @@ class Cluster:
         with self.request(name, method, path, timeout, body) as response:
             return json.load(response)
 
-    def wait_until(self, condition, description, pause=0.05):
+    def wait_until(self, condition, description, pause=0.05, timeout=TIMEOUT):
         """Waits until a condition is true. Failed requests and commands count as false."""
-        deadline = time.monotonic() + TIMEOUT
+        deadline = time.monotonic() + timeout
         while time.monotonic() < deadline:
             with contextlib.suppress(OSError, http.client.HTTPException, RuntimeError):
                 if condition():
                     return
             time.sleep(pause)
-        raise TimeoutError(f"timed out after {TIMEOUT} s, waiting until {description}")
+        raise TimeoutError(f"timed out after {timeout} s, waiting until {description}")
 
     def ready_nodes(self):
         nodes = self.api(self.names[0], "GET", "/pontoon/v1/nodes", timeout=2)["nodes"]

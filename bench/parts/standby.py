@@ -44,6 +44,8 @@ services:
 # A commit that returns within this time after a power cut may have happened before it.
 SETTLE_SECONDS = 0.5
 POLL_SECONDS = 0.25
+# Patroni can need minutes to bring an old primary back.
+RETURN_SECONDS = 600
 PATRONI_TIMINGS = {
     "fastest": postgres_peers.FASTEST_TIMINGS,
     "default": postgres_peers.DEFAULT_TIMINGS,
@@ -133,7 +135,7 @@ def wait_until_ready(pair: Pair) -> str:
         primary = pair.ready_primary()
         return primary is not None
 
-    pair.cluster.wait_until(is_ready, "the standby can take over", pause=POLL_SECONDS)
+    pair.cluster.wait_until(is_ready, "the standby can take over", POLL_SECONDS, RETURN_SECONDS)
     return str(primary)
 
 
