@@ -45,7 +45,9 @@ pub use identity::{MountState, RecordedVolume, VolumeUser, recorded_volumes};
 pub use named::{claims_used_by, record_on, records_named, records_volumes, would_mount};
 pub use needs::{ClaimsOfPod, claims_of_pod, prepare_scheduling, storage_shortage, why_unbound};
 pub use pins::{pin_of, pins_of};
-pub use seats::{claim_fits_seat, pair_of_volume, volume_of_seat, volumes_named_by};
+pub use seats::{
+    claim_fits_seat, has_room_for_copy, pair_of_volume, volume_of_seat, volumes_named_by,
+};
 pub use split::{Duplicate, duplicate_in_use, is_split, nodes_of_slots, services_by_node};
 pub use waiting::where_volumes_are;
 

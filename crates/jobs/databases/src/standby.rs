@@ -167,7 +167,7 @@ impl Attempt<'_> {
             return Err(RpcError::conflict("it is read-only"));
         }
 
-        let nodes = self.host.standby_nodes(&lookup.spec()?.placement.constraints);
+        let nodes = self.host.standby_nodes(&self.stack.namespace, database, &lookup.spec()?)?;
         let primary = lookup.node().unwrap_or_default();
         let node = nodes.choose(&primary, &record.former_nodes)?;
         // A resumed operation may have added and removed one before.

@@ -3,13 +3,16 @@
 
 use std::sync::Arc;
 
-use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
+use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim};
 use pontoon_cache::Cache;
 use pontoon_model::names::PROVISIONER_LOCAL;
 use pontoon_model::postgres_pair::{PostgresPair, Seat};
 use pontoon_model::replicated::{is_replicated, is_replicated_class};
-use pontoon_model::volumes::{class_of_claim, is_provisioned_here, only_node, volume_name};
+use pontoon_model::volumes::{
+    class_of_claim, is_provisioned_here, only_node, requested_size, volume_name,
+};
 
+use super::provisioning::free_storage;
 use super::{records_named, storage_class};
 
 /// The volumes that fit a seat's name for its own, on any node.
@@ -59,6 +62,13 @@ pub fn claim_fits_seat(cache: &Cache, namespace: &str, name: &str) -> bool {
     let class = class_of_claim(claim).and_then(|class| storage_class(cache, class));
     class.is_some_and(|it| it.provisioner == PROVISIONER_LOCAL && !is_replicated_class(it))
         && own_volume(cache, claim).is_some_and(|it| is_provisioned_here(it) && !is_replicated(it))
+}
+
+/// Whether a node can reserve the space for another claim of this one's size.
+#[must_use]
+pub fn has_room_for_copy(cache: &Cache, node: &Node, namespace: &str, claim: &str) -> bool {
+    let claim = cache.get::<PersistentVolumeClaim>(Some(namespace), claim);
+    claim.is_none_or(|claim| requested_size(claim) <= free_storage(cache, node))
 }
 
 /// Anybody can name a volume in a claim, so the volume must name the claim too.

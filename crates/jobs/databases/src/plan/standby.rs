@@ -5,10 +5,8 @@ use pontoon_admin_types::databases::StandbyState;
 use pontoon_cluster::quorum::is_alive;
 use pontoon_cluster::rpc::RpcError;
 use pontoon_cluster::tags;
-use pontoon_compose::databases::{DatabaseService, StandbyObstacle};
+use pontoon_compose::databases::DatabaseService;
 use pontoon_controllers::volumes::{claim_fits_seat, volume_of_seat};
-use pontoon_docker_types::app::AppService;
-use pontoon_docker_types::names::object_name;
 use pontoon_model::postgres_pair::PAIRS_PROTOCOL;
 use pontoon_stack_types::DatabaseEngine;
 use pontoon_volumes::LostNodes;
@@ -165,9 +163,7 @@ impl DatabaseHost {
         lookup.check_node()?;
         let server = lookup.started().await?;
         let primary = lookup.node().unwrap_or_default();
-        let spec = lookup.spec()?;
-        self.check_storage(&state.name.namespace, database, &spec)?;
-        let nodes = self.standby_nodes(&spec.placement.constraints);
+        let nodes = self.standby_nodes(&state.name.namespace, database, &lookup.spec()?)?;
         if node.is_empty() {
             *node = nodes.choose(&primary, &[])?;
         }
@@ -193,26 +189,6 @@ impl DatabaseHost {
         }
         let effect = format!("This adds a standby of {name} on node {node}.");
         Ok((!warnings.is_empty()).then(|| format!("{effect} {}", warnings.join(" "))))
-    }
-
-    fn check_storage(
-        &self,
-        namespace: &str,
-        database: &DatabaseService,
-        spec: &AppService,
-    ) -> Result<(), RpcError> {
-        let cache = self.stacks.view.read();
-        let mut claims = spec
-            .mounts()
-            .filter(|mount| mount.target == database.data.path && mount.storage_class().is_some());
-        if claims.all(|mount| claim_fits_seat(&cache, namespace, &object_name(&mount.source))) {
-            return Ok(());
-        }
-        refuse(format!(
-            "{} can't have a standby, because {}",
-            database.name,
-            StandbyObstacle::Storage
-        ))
     }
 
     /// An older node would keep its clients connected to a former primary.

@@ -4,7 +4,10 @@ use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::Node;
 use pontoon_cluster::rpc::RpcError;
-use pontoon_controllers::volumes::nodes_meeting;
+use pontoon_compose::databases::{DatabaseService, StandbyObstacle};
+use pontoon_controllers::volumes::{claim_fits_seat, has_room_for_copy, nodes_meeting};
+use pontoon_docker_types::app::AppService;
+use pontoon_docker_types::names::object_name;
 use pontoon_model::names::{LABEL_ARCH, LABEL_ZONE};
 use pontoon_model::node_state::NodeExt;
 use pontoon_model::placement_constraint::PlacementConstraint;
@@ -20,6 +23,8 @@ struct NodeFacts {
     /// Whether it is ready, and neither paused nor tainted.
     takes_pods: bool,
     meets_constraints: bool,
+    /// Whether it can't reserve the size of the database's claim.
+    is_full: bool,
     is_voter: bool,
     architecture: Option<String>,
     zone: Option<String>,
@@ -31,16 +36,31 @@ struct NodeFacts {
 pub(crate) struct StandbyNodes(BTreeMap<String, NodeFacts>);
 
 impl DatabaseHost {
-    /// `constraints` are those of the database's service. One that names a node can't be meant for
-    /// a second server.
-    pub(crate) fn standby_nodes(&self, constraints: &[String]) -> StandbyNodes {
+    /// Fails if no node could have a copy of the database's volume. A placement constraint that
+    /// names a node can't be meant for a second server.
+    pub(crate) fn standby_nodes(
+        &self,
+        namespace: &str,
+        database: &DatabaseService,
+        spec: &AppService,
+    ) -> Result<StandbyNodes, RpcError> {
         let lost = LostNodes::new(&self.stacks.volumes);
         let members = self.store().members();
         let voters = members.iter().filter(|status| status.role == StoreRole::Voter);
         let voters = Vec::from_iter(voters.map(|status| status.member.name.as_str()));
 
+        let constraints = &spec.placement.constraints;
         let shared = Vec::from_iter(constraints.iter().filter(|it| !names_a_node(it)).cloned());
         let cache = self.stacks.view.read();
+        let data = spec.mounts().find(|mount| mount.target == database.data.path);
+        let claim =
+            data.filter(|it| it.storage_class().is_some()).map(|it| object_name(&it.source));
+        if claim.as_ref().is_some_and(|claim| !claim_fits_seat(&cache, namespace, claim)) {
+            let why = StandbyObstacle::Storage;
+            let message = format!("{} can't have a standby, because {why}", database.name);
+            return Err(RpcError::conflict(message));
+        }
+
         let allowed = nodes_meeting(&cache, &shared);
         let nodes = cache.list::<Node>(None).filter_map(|node| {
             let name = node.metadata.name.clone()?;
@@ -49,6 +69,7 @@ impl DatabaseHost {
                 is_alive: lost.is_alive(&name),
                 takes_pods: takes_pods(node),
                 meets_constraints: allowed.contains(&name),
+                is_full: claim.iter().any(|it| !has_room_for_copy(&cache, node, namespace, it)),
                 is_voter: voters.contains(&name.as_str()),
                 architecture: label(LABEL_ARCH),
                 zone: label(LABEL_ZONE),
@@ -56,7 +77,7 @@ impl DatabaseHost {
             };
             Some((name, facts))
         });
-        StandbyNodes(nodes.collect())
+        Ok(StandbyNodes(nodes.collect()))
     }
 }
 
@@ -84,6 +105,7 @@ impl StandbyNodes {
             (name == primary, "runs the primary"),
             (!node.is_alive, "doesn't respond"),
             (!node.takes_pods, "takes no new containers"),
+            (node.is_full, "lacks the capacity for a volume as large as the database's"),
             (is_foreign, "has another CPU architecture than the primary's"),
         ];
         refusals.into_iter().find(|(holds, _)| *holds).map(|(_, why)| why)
@@ -114,7 +136,8 @@ impl StandbyNodes {
         best.map(|(name, _)| name.clone()).ok_or_else(|| {
             RpcError::conflict(format!(
                 "a standby needs a second node that is ready, has the same CPU architecture as \
-                 {primary}, and meets the database's placement constraints; see `pontoon node ls`"
+                 {primary} and capacity for the volume, and meets the database's placement \
+                 constraints; see `pontoon node ls`"
             ))
         })
     }
@@ -155,6 +178,15 @@ mod tests {
         assert_eq!(nodes.choose("b", &["b".to_owned(), "c".to_owned()]).unwrap(), "c");
         assert!(nodes.check("b", "b").is_err() && nodes.check("b", "e").is_err());
         assert!(cluster(&[("a", true, 0)]).choose("a", &[]).is_err());
+    }
+
+    #[test]
+    fn a_node_without_capacity_for_the_claim_is_refused() {
+        let mut nodes = cluster(&[("a", true, 0), ("b", true, 0), ("c", true, 9)]);
+        nodes.0.get_mut("b").unwrap().is_full = true;
+
+        assert_eq!(nodes.choose("a", &[]).unwrap(), "c");
+        assert!(nodes.check("a", "b").unwrap_err().message.contains("lacks the capacity"));
     }
 
     #[test]
