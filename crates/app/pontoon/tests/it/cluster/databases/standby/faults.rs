@@ -195,8 +195,8 @@ impl<'w> Injector<'w> {
 
     /// PostgreSQL has spare WAL segments, which a writer on the node `flooder` has to use up.
     fn exhaust_wal(&mut self, node: &str, flooder: &str) {
-        // The containers' logs are on the same disk.
-        self.for_each_log(node, &["fallocate", "--keep-size", "--length", "16M", "{}", ";"]);
+        // The logs are on the same disk. With much more space, their pod would be evicted.
+        self.for_each_log(node, &["fallocate", "--keep-size", "--length", "2M", "{}", ";"]);
         let earlier = self.space_failures(node);
         self.fill_disk(node);
 
