@@ -6,7 +6,7 @@ use pontoon_cluster::quorum::is_alive;
 use pontoon_cluster::rpc::RpcError;
 use pontoon_cluster::tags;
 use pontoon_compose::databases::DatabaseService;
-use pontoon_controllers::volumes::{claim_fits_seat, volume_of_seat};
+use pontoon_controllers::volumes::volume_of_seat;
 use pontoon_model::postgres_pair::PAIRS_PROTOCOL;
 use pontoon_stack_types::DatabaseEngine;
 use pontoon_volumes::LostNodes;
