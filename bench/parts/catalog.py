@@ -37,7 +37,7 @@ LABELS = {
     "kubernetes": "a whole cluster: Kubernetes",
     "docker": "Docker's API: dockerd",
     "build": "builds: BuildKit",
-    "seed": "seeding a volume: cp -a",
+    "seed": "seeding a volume: cp -a, rsync",
     "overlay": "networks between nodes: Swarm",
     "tunnel": "encryption: WireGuard by hand",
     "proxy": "the proxy: nginx and others",

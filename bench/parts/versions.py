@@ -21,6 +21,7 @@ PEERS = {
     "kubernetes": ("kubelet", *KUBERNETES, "containerd", "runc"),
     "docker": (*DOCKER, "Docker CLI"),
     "build": (*DOCKER, "Docker CLI", "docker-buildx"),
+    "seed": ("rsync",),
     "overlay": DOCKER,
     "proxy": ("nginx", "haproxy", "traefik", "caddy"),
     "tunnel": ("wireguard-go",),
