@@ -1,10 +1,12 @@
 //! What Pontoon's other features do with a database that has a standby.
 
 use std::fs;
+use std::os::unix::net::UnixStream;
 
 use super::pair::{self, ATTEMPTS, NODES, Pair};
 use super::writers::now;
 use super::{STARTED, shop, wait_for_one_synchronous_and_encrypted_sender};
+use crate::api::send_request;
 use crate::cluster::failure::leader_seen_by;
 use crate::harness::scenario;
 use crate::world::{World, text, wait_until};
@@ -56,7 +58,8 @@ fn the_metrics_show_the_roles(world: &World) {
     let shop = shop(world);
     let wait_for = |at: &str, series: &[String]| {
         wait_until(&format!("the metrics have {series:?}"), || {
-            let metrics = world.kubectl(at, &["get", "--raw", "/metrics/state"]).out;
+            let socket = UnixStream::connect(world.run_dir(at).join("pontoon.sock")).ok()?;
+            let (_, metrics) = send_request(socket, "pontoon", "GET", "/metrics/state", "").ok()?;
             series.iter().all(|it| metrics.contains(it)).then_some(())
         });
     };
