@@ -21,7 +21,7 @@ use pontoon_services::mounted::Mounted;
 use pontoon_stack_types::Stack;
 use pontoon_stacks::databases::DatabaseError;
 use pontoon_volumes::LostNodes;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::DatabaseHost;
 use crate::pair::{PairState, primary_service};
@@ -212,6 +212,13 @@ impl ServerLookup<'_> {
             sleep(backoff.next_delay()).await;
         }
         self.running()
+    }
+
+    /// Like [`Self::started`], but also gives the server a while to accept connections. Without a
+    /// health check, a deployment ends before that.
+    pub(crate) async fn warmed_up(self) -> Result<DatabaseServer, RpcError> {
+        let server = self.started().await?;
+        timeout(POD_TIMEOUT, Box::pin(self.responding())).await.unwrap_or(Ok(server))
     }
 
     /// Ends read-only mode. A server in that mode may not accept connections until then.

@@ -161,7 +161,7 @@ impl DatabaseHost {
         let name = &database.name;
         let lookup = self.server(&state.name, database);
         lookup.check_node()?;
-        let server = lookup.started().await?;
+        let server = lookup.warmed_up().await?;
         let primary = lookup.node().unwrap_or_default();
         let nodes = self.standby_nodes(&state.name.namespace, database, &lookup.spec()?)?;
         if node.is_empty() {
