@@ -29,6 +29,7 @@ pub mod new_file;
 mod node;
 mod notify;
 mod operations;
+mod pairs;
 mod period;
 mod pod_problem;
 mod policy;

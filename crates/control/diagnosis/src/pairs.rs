@@ -5,6 +5,7 @@ use k8s_openapi::api::core::v1::Node;
 use pontoon_cache::{Cache, Key};
 use pontoon_model::names::LABEL_CONTROL_PLANE;
 use pontoon_model::node_state::NodeExt;
+use pontoon_model::pod_state::PodExt;
 use pontoon_model::postgres_pair::{PostgresPair, Progress, ServerProblem, Status};
 use pontoon_model::resource::{DEPLOYMENTS, STACKS};
 use pontoon_model::stack::StackName;
@@ -78,6 +79,12 @@ pub fn command(pair: &PostgresPair, words: &str) -> String {
 #[must_use]
 pub fn is_down(cache: &Cache, node: &str) -> bool {
     cache.node(node).is_none_or(|node| node.is_recorded_lost())
+}
+
+/// Whether a seat's server has stopped, and its node takes no new one.
+fn is_drained(cache: &Cache, pair: &PostgresPair, node: &str) -> bool {
+    let is_cordoned = cache.node(node).and_then(|it| it.spec.as_ref()?.unschedulable) == Some(true);
+    is_cordoned && !cache.pods_on(node).any(|it| it.is_active() && pair.seat_of_pod(it).is_some())
 }
 
 /// The store was restored to before the standby, which may have the newest data.
@@ -176,6 +183,10 @@ fn unready_standby(cache: &Cache, pair: &PostgresPair, clock: &Clock) -> Option<
     let why = match (obstacle, progress) {
         _ if is_down(cache, node) => format!(
             "doesn't respond. If it stays away, run `{}`, and add another standby",
+            command(pair, "standby rm")
+        ),
+        _ if is_drained(cache, pair, node) => format!(
+            "is drained. Run `pontoon node activate {node}`, or run `{}`, and add another standby",
             command(pair, "standby rm")
         ),
         (Some(obstacle), _) => format!("can't catch up: {}", clause(&obstacle.to_string())),

@@ -221,6 +221,11 @@ fn pair_problems(stack: &StackName, name: &str, pair: &PairState) -> Vec<String>
              newest data; see `pontoon problems`, and choose with {}",
             text::command("failover --force", name, stack)
         )),
+        StandbyState::StandbyDown if pair.is_alive(standby) => Some(format!(
+            "the standby on node {standby} isn't running, so nothing can take over; if that node \
+             is drained, run `pontoon node activate {standby}`, and otherwise see `pontoon ps {}`",
+            stack.argument()
+        )),
         StandbyState::StandbyDown => Some(format!(
             "the standby on node {standby} is down, so nothing can take over; if it is lost for \
              good, run {}, and add another",

@@ -11,6 +11,8 @@ use crate::DatabaseHost;
 #[derive(Clone, Default)]
 pub(crate) struct StackState {
     pub name: StackName,
+    /// Whether there is no stack with that name.
+    pub is_missing: bool,
     /// See [`StackDatabases::version`].
     pub version: StackVersion,
     pub databases: Vec<DatabaseService>,
@@ -26,11 +28,14 @@ impl StackState {
         found: Option<&StackDatabases>,
     ) -> Result<Self, RpcError> {
         let name = name.clone();
-        let Some(found) = found else { return Ok(Self { name, ..Self::default() }) };
+        let Some(found) = found else {
+            return Ok(Self { name, is_missing: true, ..Self::default() });
+        };
         let databases = found.services().await.map_err(RpcError::conflict)?;
         let switch_failure = found.switch_failure().map(str::to_owned);
         Ok(Self {
             name,
+            is_missing: false,
             version: found.version.clone(),
             databases,
             switch_failure,
@@ -70,6 +75,12 @@ impl StackState {
         kind: &str,
         fits: impl Fn(&DatabaseService) -> bool,
     ) -> Result<&DatabaseService, RpcError> {
+        if self.is_missing {
+            let stack = &self.name.name;
+            return Err(RpcError::conflict(format!(
+                "the stack {stack} was not found; see `pontoon stack ls`"
+            )));
+        }
         if let Some(name) = name {
             return self.database(name);
         }

@@ -5,19 +5,18 @@ mod switch;
 
 use std::time::Duration;
 
-use k8s_openapi::api::core::v1::{Node, PersistentVolume, Pod};
+use k8s_openapi::api::core::v1::{Node, Pod};
 use pontoon_apiserver::{DeleteOptions, EvictOptions};
 use pontoon_cluster::rpc::RpcError;
-use pontoon_controllers::volumes::pair_of_volume;
 use pontoon_model::docker_volumes::is_container;
 use pontoon_model::names::TAINT_OUT_OF_SERVICE;
-use pontoon_model::stack::StackName;
 use tokio::time::Instant;
 
 pub(crate) use self::switch::{FormerData, NewData};
 use crate::coordinator::{ClaimedVolume, ReportStep, VolumeCoordinator};
 use crate::hold::{VolumeHold, VolumeLocation};
 use crate::lost_nodes::LostNodes;
+use crate::standbys::check_has_no_standby;
 
 /// How long an application may take to stop, and how often that is checked.
 pub(crate) const STOP_TIMEOUT: Duration = Duration::from_secs(10 * 60);
@@ -39,7 +38,7 @@ impl<'a> Cutover<'a> {
     /// Fails if the application could not be stopped, or would not start again.
     pub(crate) async fn check_application(self, volume: &ClaimedVolume) -> Result<(), RpcError> {
         let ClaimedVolume { claim, node, .. } = volume;
-        self.check_has_no_standby(volume)?;
+        check_has_no_standby(self.coordinator, volume)?;
         // Its pods may be deleted by now, and still run there.
         LostNodes::new(self.coordinator).check_stopped(node, &claim.to_string())?;
         let pods = self.coordinator.pods_of(claim).await?;
@@ -55,22 +54,6 @@ impl<'a> Cutover<'a> {
                  first, and recreate it afterwards"
             ))),
         }
-    }
-
-    /// Other data in one of a pair's volumes would only be replaced with the other server's.
-    fn check_has_no_standby(self, volume: &ClaimedVolume) -> Result<(), RpcError> {
-        let cache = self.coordinator.view.read();
-        let stored = cache.get::<PersistentVolume>(None, &volume.data.volume);
-        let Some(pair) = stored.and_then(|stored| pair_of_volume(&cache, stored)) else {
-            return Ok(());
-        };
-        let name = pair.seat_of_node(&volume.node).map_or("", |seat| seat.volume.as_str());
-        let database = &pair.spec.database;
-        let stack = StackName::new(&volume.claim.namespace, &pair.spec.stack).argument();
-        Err(RpcError::conflict(format!(
-            "the volume {name} belongs to a database with a standby; run `pontoon db standby rm \
-             {database} --stack {stack}` first, or go back in time with `pontoon db restore`"
-        )))
     }
 
     /// Whether a node has the taint of [`LostNodes::declare_off`].

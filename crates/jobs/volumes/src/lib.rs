@@ -31,7 +31,8 @@ pub mod restore;
 mod sets;
 mod snapshots;
 pub mod source;
-pub mod temporary_access;
+pub mod standbys;
+mod temporary_access;
 mod transfer;
 mod uploads;
 

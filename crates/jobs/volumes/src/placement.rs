@@ -11,6 +11,7 @@ use pontoon_model::pod_state::PodExt;
 use crate::coordinator::named::user_name;
 use crate::coordinator::{ClaimedVolume, VolumeCoordinator};
 use crate::sets;
+use crate::standbys::check_has_no_standby;
 
 /// Chooses and checks the node that gets a volume.
 #[derive(Clone, Copy)]
@@ -26,6 +27,7 @@ impl<'a> Placement<'a> {
 
     /// Fails if the application could not start on the node that is to get its volume.
     pub(crate) fn check_target(self, volume: &ClaimedVolume, node: &str) -> Result<(), RpcError> {
+        check_has_no_standby(self.coordinator, volume)?;
         self.check_named_target(volume, node)?;
         let cache = self.coordinator.view.read();
         let spec = cache.get::<Node>(None, node).and_then(|node| node.spec.as_ref());

@@ -13,6 +13,7 @@ use pontoon_model::stack::StackName;
 use serde_json::{Value, json};
 
 use super::entry::pod_path;
+use super::pairs;
 use super::resolver::{Application, Target, Workload, items};
 use crate::cli::{
     Confirm, Global, OutputFormat, Question, ServiceCommand, ServiceRemoval, StackAction,
@@ -134,6 +135,7 @@ async fn prepare(
     let found = found.filter(|found| !found.is_stack);
     let workload = found.and_then(|mut found| found.workloads.pop()).filter(is_service);
     let own_name = workload.as_ref().map_or(target.name.as_str(), Workload::name);
+    refuse_seat(client, namespace, own_name, typed).await?;
     let (objects, is_in_stack) = plan(client, namespace, own_name, workload.as_ref()).await?;
     if objects.is_empty() {
         let is_pod = find(client, &pod_path(namespace, &target.name)).await?.is_some();
@@ -147,6 +149,25 @@ async fn prepare(
         is_in_stack,
         is_implied,
     })
+}
+
+/// Either server of a database with a standby may be its primary.
+async fn refuse_seat(
+    client: &DaemonClient,
+    namespace: &str,
+    service: &str,
+    typed: &str,
+) -> anyhow::Result<()> {
+    let all = pairs::list(client, Some(namespace)).await?;
+    let Some(pair) = all.iter().find(|pair| pair.seat_of_service(service).is_some()) else {
+        return Ok(());
+    };
+    let database = &pair.spec.database;
+    bail!(
+        "{typed} is one of the two servers of the database {database}; to remove its standby, run \
+         `pontoon db standby rm {database} --stack {}`",
+        StackName::new(namespace, &pair.spec.stack).argument()
+    )
 }
 
 async fn find(client: &DaemonClient, path: &str) -> anyhow::Result<Option<Value>> {

@@ -2,8 +2,10 @@
 
 use k8s_openapi::api::core::v1::{PersistentVolume, Pod};
 use pontoon_cache::{Cache, Liveness};
-use pontoon_model::names::LABEL_LEAVE_VOLUMES;
+use pontoon_model::names::{LABEL_DOCKER_SERVICE, LABEL_LEAVE_VOLUMES};
 use pontoon_model::pod_state::PodExt;
+use pontoon_model::postgres_pair::PostgresPair;
+use pontoon_model::stack::StackName;
 use pontoon_model::volumes::{is_provisioned_here, only_node, volume_name};
 use pontoon_scheduler::ClusterSnapshot;
 
@@ -20,7 +22,8 @@ use crate::placement::NodeConstraints;
 pub fn where_volumes_are(cache: &Cache, pod: &Pod) -> Option<String> {
     let is_pending = pod.node_name().is_none();
     let of_binds = || binds::why_pod_waits(cache, pod);
-    if is_pending && let Some(why) = why_task_waits(cache, pod).or_else(of_binds) {
+    let of_task = || why_task_waits(cache, pod);
+    if is_pending && let Some(why) = why_seat_waits(cache, pod).or_else(of_task).or_else(of_binds) {
         return Some(format!("- {why}"));
     }
 
@@ -40,6 +43,24 @@ pub fn where_volumes_are(cache: &Cache, pod: &Pod) -> Option<String> {
             return None;
         };
         Some(format!("The volume of claim \"{claim}\" is on node \"{node}\", which {state}."))
+    })
+}
+
+/// A server of a database with a standby can neither move, nor start without its volume.
+fn why_seat_waits(cache: &Cache, pod: &Pod) -> Option<String> {
+    let namespace = pod.metadata.namespace.as_deref()?;
+    let service = pod.metadata.labels.as_ref()?.get(LABEL_DOCKER_SERVICE)?;
+    let mut pairs = cache.list::<PostgresPair>(Some(namespace)).filter(|pair| !pair.is_released());
+    let (pair, seat) = pairs.find_map(|pair| Some((pair, pair.seat_of_service(service)?)))?;
+    let node = &seat.node;
+    let database = &pair.spec.database;
+    (is_cordoned(cache, node) && responds(cache, node)).then(|| {
+        format!(
+            "waiting for node {node}, which has this server's data but takes no tasks; run \
+             `pontoon node activate {node}`, or replace the server: run `pontoon db standby rm \
+             {database} --stack {}`, and add a standby again",
+            StackName::new(namespace, &pair.spec.stack).argument()
+        )
     })
 }
 
@@ -105,11 +126,28 @@ fn is_cordoned(cache: &Cache, node: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use pontoon_model::resource::NODES;
+    use pontoon_model::resource::{NODES, POSTGRES_PAIRS};
     use serde_json::json;
 
     use super::*;
     use crate::cases::add_object;
+
+    #[test]
+    fn a_server_of_a_pair_is_advised_to_be_replaced() {
+        let mut cache = Cache::default();
+        let node = json!({"metadata": {"name": "a", "uid": "a"}, "spec": {"unschedulable": true}});
+        add_object(&mut cache, NODES, node);
+        let metadata = json!({"namespace": "default", "name": "db", "uid": "db"});
+        let spec =
+            json!({"stack": "shop", "database": "db", "home": {"service": "db", "node": "a"}});
+        add_object(&mut cache, POSTGRES_PAIRS, json!({"metadata": metadata, "spec": spec}));
+        let pod =
+            json!({"metadata": {"namespace": "default", "labels": {LABEL_DOCKER_SERVICE: "db"}}});
+
+        let why = where_volumes_are(&cache, &serde_json::from_value(pod).unwrap()).unwrap();
+
+        assert!(why.contains("`pontoon db standby rm db --stack shop`"), "{why}");
+    }
 
     #[test]
     fn no_empty_volume_is_advised_while_the_node_takes_tasks() {

@@ -24,12 +24,13 @@ fn pair(phase: Phase) -> PostgresPair {
     pair
 }
 
-/// The sentences at second 100, in a cluster that has only these nodes, all of them managers.
+/// The sentences at second 100, in a cluster that has only these nodes, all of them managers. The
+/// one named `drained` is cordoned.
 fn sentences(pair: &PostgresPair, nodes: &[&str]) -> String {
     let mut cache = Cache::default();
     for name in nodes {
-        let node =
-            json!({"metadata": {"name": name, "uid": name, "labels": {LABEL_CONTROL_PLANE: ""}}});
+        let metadata = json!({"name": name, "uid": name, "labels": {LABEL_CONTROL_PLANE: ""}});
+        let node = json!({"metadata": metadata, "spec": {"unschedulable": *name == "drained"}});
         cache.apply(NODES, None, name, Some(Object::from_value(NODES, node, 1).unwrap())).unwrap();
     }
     let object = Object::from_value(POSTGRES_PAIRS, json!(pair), 1).unwrap();
@@ -103,4 +104,14 @@ fn after_a_restore_of_the_store_both_copies_can_be_chosen() {
         let text = sentences(&pair, &["a", "b", "c"]);
         assert!(text.contains("--force --node a`") && text.contains("--force --node b`"), "{text}");
     }
+}
+
+#[test]
+fn a_drained_standby_is_a_problem_at_once() {
+    let mut pair = pair(Phase::Syncing);
+    pair.spec.peer.node = "drained".to_owned();
+
+    let text = sentences(&pair, &["a", "drained", "c"]);
+
+    assert!(text.contains("`pontoon node activate drained`"), "{text}");
 }

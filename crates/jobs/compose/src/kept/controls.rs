@@ -29,6 +29,11 @@ pub enum AdjustmentError {
     DatabaseMemory { name: String, size: String },
     #[error("{name} is a sidecar of {host}; run this command on {host} instead")]
     Sidecar { name: String, host: String },
+    #[error(
+        "{name} is the second server of {database}; run this command on {database} instead, or see \
+         `pontoon db standby rm`"
+    )]
+    Peer { name: String, database: String },
     #[error("{service} can't be scaled, because {reason}")]
     NotScalable { service: String, reason: &'static str },
     #[error("{0} is a job, so there is nothing to restart; `pontoon deploy` runs jobs")]
@@ -205,6 +210,12 @@ impl App {
                 return Err(AdjustmentError::SeveralServices(names));
             };
             return Ok(only);
+        }
+
+        let mut seats = self.databases.iter().filter_map(|it| Some((it, it.standby.as_ref()?)));
+        if let Some((database, _)) = seats.find(|(_, it)| it.name == name || it.full_name == name) {
+            let database = database.name.clone();
+            return Err(AdjustmentError::Peer { name: name.to_owned(), database });
         }
 
         let found = self

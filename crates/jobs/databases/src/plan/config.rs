@@ -14,10 +14,10 @@ use tokio::time::timeout;
 
 use super::settings::invalid;
 use super::{Plan, Planner, QUERY_TIMEOUT, refuse};
-use crate::DatabaseHost;
 use crate::operation::Change;
-use crate::standby::facts::weakens_durability;
+use crate::standby::facts::{lowered_limit, weakens_durability};
 use crate::state::StackState;
+use crate::{DatabaseHost, text};
 
 /// The first protocol version whose managers know these commands.
 const CONFIG_PROTOCOL: u32 = 11;
@@ -68,6 +68,16 @@ impl Planner<'_> {
         version.controls.databases.entry(name.clone()).or_default().config = new.clone();
         let databases = list(&self.state.name, &version).map_err(invalid)?;
         let resolved = databases.into_iter().find(|it| it.name == *name).unwrap_or_default().config;
+
+        if self.state.record(database).standby.is_some()
+            && let Some(key) = lowered_limit(&database.config.settings, &resolved.settings)
+        {
+            return refuse(format!(
+                "PostgreSQL can't lower {key} while {name} has a standby; first run {}, and add \
+                 the standby again afterward",
+                text::command("standby rm", name, &self.state.name)
+            ));
+        }
 
         let changes = changes(&database.config, &resolved);
         let restarts = !changes.is_empty();

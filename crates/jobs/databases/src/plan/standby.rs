@@ -217,10 +217,16 @@ fn removal_effect(name: &str, pair: Option<&PairState>) -> Result<String, RpcErr
          node."
     );
     let Some(pair) = pair else { return Ok(effect) };
+    if !pair.is_serving() && pair.can_fail_over() {
+        return refuse(format!(
+            "the standby of {name} is taking over from the primary; try again when `pontoon db ls` \
+             shows the new roles"
+        ));
+    }
     if !pair.is_serving() {
         return refuse(format!(
             "the primary of {name} is down, so the standby may have the only copy of its data; \
-             start node {}, or see `pontoon db failover --force`",
+             bring back the server on node {}, or see `pontoon db failover --force`",
             pair.primary_node()
         ));
     }

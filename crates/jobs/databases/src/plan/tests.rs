@@ -215,3 +215,10 @@ fn a_switch_names_the_image_if_it_changes() {
     assert!(loss("postgres:18").contains("from postgres:17-alpine to postgres:18"));
     assert!(!loss("postgres:17-alpine").contains("image"));
 }
+
+#[test]
+fn a_misspelled_stack_is_not_advised_to_get_a_database() {
+    let missing = StackState { is_missing: true, ..stack("shopp", &[]) };
+    let error = plan(&missing, None, &DatabaseAction::AddStandby { node: None }).err().unwrap();
+    assert!(error.contains("shopp was not found"), "{error}");
+}

@@ -1,11 +1,34 @@
 //! Which servers can have a standby. Pure.
 
+use std::collections::BTreeMap;
+
 use pontoon_data_wire::database::{CommitOverride, StandbyFacts};
 
 /// The first version in which a slot's size can be limited, and an upstream changed by a reload.
 const VERSION_MIN: u32 = 13;
 /// For the standby and a base backup with its WAL, or for two links and the archive.
 const SENDERS_AND_SLOTS_MIN: u32 = 4;
+/// The limits that a server in recovery needs as high as in its WAL, with PostgreSQL's defaults.
+const LIMITS: [(&str, u32); 5] = [
+    ("max_connections", 100),
+    ("max_locks_per_transaction", 64),
+    ("max_prepared_transactions", 0),
+    ("max_wal_senders", 10),
+    ("max_worker_processes", 8),
+];
+
+/// A limit that the new settings lower. Both servers of a pair would keep its old value.
+pub(crate) fn lowered_limit(
+    old: &BTreeMap<String, String>,
+    new: &BTreeMap<String, String>,
+) -> Option<&'static str> {
+    LIMITS.into_iter().find_map(|(name, default)| {
+        let value = |settings: &BTreeMap<String, String>| {
+            settings.get(name).and_then(|value| value.parse().ok()).unwrap_or(default)
+        };
+        (value(new) < value(old)).then_some(name)
+    })
+}
 
 /// Whether a commit can be acknowledged with this setting before both disks have it.
 pub(crate) fn weakens_durability(name: &str, value: &str) -> bool {
@@ -88,6 +111,15 @@ mod tests {
     use pontoon_data_wire::database::ReplicationSettings;
 
     use super::*;
+
+    #[test]
+    fn a_limit_is_lowered_by_a_smaller_value_or_by_its_default() {
+        let set = |value: &str| BTreeMap::from([("max_connections".to_owned(), value.to_owned())]);
+        let unset = BTreeMap::new();
+        assert_eq!(lowered_limit(&unset, &set("50")), Some("max_connections"));
+        assert_eq!(lowered_limit(&set("200"), &unset), Some("max_connections"));
+        assert_eq!(lowered_limit(&set("50"), &unset), None);
+    }
 
     fn defaults() -> StandbyFacts {
         let on = || "on".to_owned();

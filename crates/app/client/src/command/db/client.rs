@@ -182,7 +182,7 @@ impl DatabaseClient {
         let result = interruptible(async { self.read(self.send("change", body).await?).await });
         match result.await {
             Err(error) if error.is::<Interrupted>() => {
-                Err(error.context(format!("interrupted; {MAY_FINISH}")))
+                Err(anyhow!(MAY_FINISH).context(Interrupted))
             }
             result => result,
         }

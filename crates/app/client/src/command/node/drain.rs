@@ -5,6 +5,8 @@ use http::Method;
 use pontoon_admin_types::cluster::nodes::{ActivatedNode, DrainPlan, DrainedNode, PinnedService};
 use pontoon_http::full;
 use pontoon_http::percent::encode;
+use pontoon_model::postgres_pair::PostgresPair;
+use pontoon_model::stack::StackName;
 use serde_json::{Value, json};
 
 use super::previous_release;
@@ -12,6 +14,7 @@ use crate::cli::{Confirm, OutputFormat, Question};
 use crate::client::{
     DaemonClient, error_for_status, follow_steps, is_not_found, is_refusal, request,
 };
+use crate::command::pairs;
 use crate::output;
 
 /// The exit code after Ctrl-C.
@@ -42,7 +45,9 @@ pub(super) async fn run(
         Some(plan) => plan.known.pods.len(),
         None => previous_release::check(client, node).await?,
     };
-    for note in plan.iter().flat_map(|plan| notes(node, &plan.known)) {
+    let mut pairs = pairs::list(client, None).await?;
+    pairs.retain(|pair| pair.seat_of_node(node).is_some());
+    for note in plan.iter().flat_map(|plan| notes(node, &plan.known, &pairs)) {
         output::note(&note);
     }
     let pods = if count == 1 { "pod" } else { "pods" };
@@ -75,17 +80,32 @@ pub(super) async fn run(
     )
 }
 
-fn notes(node: &str, plan: &DrainPlan) -> Vec<String> {
+/// `pairs` are those with a seat on the node.
+fn notes(node: &str, plan: &DrainPlan, pairs: &[PostgresPair]) -> Vec<String> {
     let mut notes = Vec::new();
     if !plan.unmanaged.is_empty() {
         let names = plan.unmanaged.join(", ");
         notes.push(format!("these pods are deleted, and nothing replaces them: {names}"));
     }
-    if !plan.volumes.is_empty() {
+    let mut volumes = plan.volumes.clone();
+    for pair in pairs {
+        for seat in pair.seats() {
+            volumes.retain(|name| *name != seat.volume && Some(name) != seat.claim.as_ref());
+        }
+        let database = &pair.spec.database;
+        let namespace = pair.metadata.namespace.as_deref().unwrap_or_default();
+        notes.push(format!(
+            "the database {database} has a server on {node}, so it can't fail over until {node} is \
+             active again. To replace that server, run `pontoon db standby rm {database} --stack \
+             {}` after the drain, and add a standby again",
+            StackName::new(namespace, &pair.spec.stack).argument()
+        ));
+    }
+    if !volumes.is_empty() {
         notes.push(format!(
             "these volumes stay on {node}: {}. Pods that use them can't start on other nodes. To \
              move a volume, run `pontoon volume move VOLUME NODE`",
-            plan.volumes.join(", ")
+            volumes.join(", ")
         ));
     }
     for PinnedService { service, paths } in &plan.pinned {

@@ -50,6 +50,8 @@ pub enum StandbyObstacle {
     Namesake(String),
     #[error("it can have several replicas; run exactly one")]
     Replicas,
+    #[error("it may start elsewhere without its data; remove the label pontoon.wait-for-node")]
+    LeavesData,
     #[error("its data isn't in a named volume of its own; move the data to one")]
     NoVolume,
     #[error("its volume isn't on a node's disk; move the data to a local volume")]
@@ -97,6 +99,8 @@ pub(super) fn find(
         Some(StandbyObstacle::Namesake(peer))
     } else if replicas.is_none_or(|count| count > 1) || service.spec.options.autoscale.is_some() {
         Some(StandbyObstacle::Replicas)
+    } else if service.spec.options.waits_for_node == Some(false) {
+        Some(StandbyObstacle::LeavesData)
     } else if let Some(sidecar) = sidecars::of(service, &app.sidecars).next() {
         Some(StandbyObstacle::Sidecar(sidecar.name.clone()))
     } else {

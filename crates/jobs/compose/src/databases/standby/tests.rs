@@ -1,6 +1,6 @@
 //! Tests of a database's second seat.
 
-use pontoon_stack_types::{ServiceScale, StackVersion};
+use pontoon_stack_types::{Adjustment, ServiceScale, StackVersion};
 
 use super::*;
 use crate::{DeploymentInputs, DesiredStack};
@@ -73,6 +73,7 @@ fn an_obstacle_only_invalidates_a_version_that_has_a_standby() {
         ("network_mode: host".to_owned(), "network_mode"),
         ("deploy: {endpoint_mode: dnsrr}".to_owned(), "dnsrr"),
         ("deploy: {replicas: 2}".to_owned(), "several replicas"),
+        ("deploy: {labels: [pontoon.wait-for-node=false]}".to_owned(), "without its data"),
         ("command: [/usr/lib/postgresql/17/bin/postgres]".to_owned(), "without a path"),
         ("command: [postgres, -c, fsync=OFF]".to_owned(), "fsync=off"),
         ("command: [postgres, --primary-conninfo=a]".to_owned(), "primary_conninfo"),
@@ -110,4 +111,15 @@ fn neither_a_file_nor_a_scale_can_end_a_pair() {
         scaled.controls.scale.insert("db".to_owned(), ServiceScale { replicas, declared: 1 });
         assert_eq!(render(&scaled).is_ok(), is_valid, "{replicas}");
     }
+}
+
+#[test]
+fn the_second_seat_cannot_be_adjusted_alone() {
+    let mut version = with_standby(version("init: true"));
+    let app = crate::load_kept(&StackName::new("default", "shop"), &version).unwrap();
+    let scale = Adjustment::Scale([("db-peer".to_owned(), 0)].into());
+
+    let error = app.adjust(&mut version.controls, &scale).unwrap_err().to_string();
+
+    assert!(error.contains("second server of db"), "{error}");
 }

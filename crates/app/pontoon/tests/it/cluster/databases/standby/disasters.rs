@@ -238,6 +238,18 @@ fn a_removed_standby_stays_the_standby(world: &World) {
     let shop = Pair::new(world, "shop");
     let standby = add_standby_on_a_worker(&shop);
     let before = shop.wait_until_promotable();
+    let volume = wait_until("the pair is read", || shop.stored()).spec.peer.volume;
+    for (line, expected) in [
+        ("service rm shop_postgres-peer --yes".to_owned(), "db standby rm"),
+        (format!("volume move {volume} {}", before.third()), "db standby rm"),
+        ("db set max_connections=50 --stack shop --yes".to_owned(), "can't lower"),
+    ] {
+        let error = shop.pontoon(&line).expect_error();
+        assert!(error.contains(expected), "{error}");
+    }
+    let drain = shop.pontoon(&format!("node drain {standby} --dry-run")).expect_ok();
+    assert!(drain.err.contains("can't fail over") && !drain.err.contains(&volume), "{drain:?}");
+
     let state = save_state(world, "before-the-removal");
     world.kill(standby);
     shop.wait_for_writers_except(standby);
