@@ -70,19 +70,30 @@ impl Attempt<'_> {
         .await?;
         self.check_ended(&self.settled().await?)?;
 
-        let (volume, is_alive) = match keeps_peer {
-            true => (generated_volume(database), pair.is_some_and(|it| it.is_home_alive)),
-            false => (Some(standby.volume.as_str()), pair.is_none_or(|it| it.is_peer_alive)),
-        };
-        match volume {
-            Some(volume) if is_alive => self.delete_volume(volume).await,
-            Some(volume) => self.report(format!(
-                "kept the volume {}, because its node doesn't respond",
-                volume_name(&self.stack.name, volume)
-            )),
-            None => {}
+        let volume = if keeps_peer { generated_volume(database) } else { Some(&*standby.volume) };
+        let spec = pair.as_ref().map(|it| &it.pair.spec);
+        let seat = spec.map(|spec| if keeps_peer { &spec.home } else { &spec.peer });
+        if let Some(volume) = volume {
+            Box::pin(self.discard(volume, seat.map(|seat| seat.node.as_str()))).await;
         }
         Ok(())
+    }
+
+    /// Deletes the volume of the seat that is gone. Of a removed node's, only the record is left.
+    async fn discard(&self, volume: &str, node: Option<&str>) {
+        let is_silent = node.is_some_and(|node| {
+            let is_member = self.host.stacks.view.read().node(node).is_some();
+            is_member && !LostNodes::new(&self.host.stacks.volumes).is_alive(node)
+        });
+        if !is_silent {
+            return self.delete_volume(volume).await;
+        }
+        let name = volume_name(&self.stack.name, volume);
+        self.report(format!(
+            "kept the volume {name}, because its node doesn't respond; to delete it, run `pontoon \
+             volume rm {name} -n {} --force`",
+            self.stack.namespace
+        ));
     }
 
     /// Ends a pair that the store had forgotten with this node's copy, and keeps both volumes.

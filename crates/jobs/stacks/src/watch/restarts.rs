@@ -11,7 +11,7 @@ use k8s_openapi::api::core::v1::Pod;
 use pontoon_compose::databases::DatabaseService;
 use pontoon_data_wire::database::{DatabaseServer, EngineError};
 use pontoon_model::task_runs;
-use pontoon_stack_types::{PostgresInstance, ServerRestart, ServerStatus};
+use pontoon_stack_types::{PostgresInstance, ServerRestart, ServerStatus, StackDatabase};
 use serde_json::{Map, json};
 use tokio::time::{Instant, sleep};
 
@@ -49,6 +49,8 @@ pub(crate) async fn watch_restarts(handle: &StackHandle) {
     let Some(running) = handle.retry(|| read(&handle.host, &handle.name)).await else { return };
     let services = running.services().await.unwrap_or_default();
     let mut known = running.stack.status.servers;
+    let records = &running.version.controls.databases;
+    let began = Timestamp::now();
 
     let mut index_checks: BTreeMap<&str, IndexCheck> = BTreeMap::new();
     let mut interval = START_INTERVAL;
@@ -58,7 +60,11 @@ pub(crate) async fn watch_restarts(handle: &StackHandle) {
 
         let mut servers = BTreeMap::new();
         for service in &services {
-            let observation = observe(handle, service).await;
+            let mut observation = observe(handle, service).await;
+            let record = records.get(&service.name);
+            observation
+                .last_exit
+                .take_if(|exit| record.is_some_and(|it| is_planned(exit, it, began)));
             let before = known.get(&service.name).cloned().unwrap_or_default();
             let mut status = next_status(&before, observation, Timestamp::now());
             let is_due = |instance: &PostgresInstance| {
@@ -92,9 +98,14 @@ async fn observe(handle: &StackHandle, service: &DatabaseService) -> Observation
         Ok(server) => server.postgres_instance().await.ok().flatten(),
         Err(_) => None,
     };
-    // A switchover shuts a server down.
-    let is_planned = |exit: &ServerRestart| service.standby.is_some() && exit.exit_code == Some(0);
-    Observation { instance, last_exit: last_exit(&pod).filter(|exit| !is_planned(exit)) }
+    Observation { instance, last_exit: last_exit(&pod) }
+}
+
+/// A switchover shuts a server down, and its pod still shows that after the standby's removal.
+/// `began` is after the last deployment.
+fn is_planned(exit: &ServerRestart, record: &StackDatabase, began: Timestamp) -> bool {
+    let had_standby = record.last_epoch > 0 && exit.at < began;
+    exit.exit_code == Some(0) && (record.standby.is_some() || had_standby)
 }
 
 /// Returns false if the server should be asked again soon.
@@ -200,6 +211,16 @@ mod tests {
             status = next_status(&status, observation, at(now));
             assert_eq!(status.restart, expected, "at {now}");
         }
+    }
+
+    #[test]
+    fn a_switchover_is_no_restart_after_the_standby_is_removed() {
+        let exit = |second, code| ServerRestart { at: at(second), exit_code: Some(code) };
+        let record = StackDatabase { last_epoch: 7, ..StackDatabase::default() };
+        assert!(is_planned(&exit(50, 0), &record, at(100)));
+        assert!(!is_planned(&exit(150, 0), &record, at(100)));
+        assert!(!is_planned(&exit(50, 1), &record, at(100)));
+        assert!(!is_planned(&exit(50, 0), &StackDatabase::default(), at(100)));
     }
 
     #[test]
