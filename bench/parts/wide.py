@@ -1,7 +1,6 @@
 """Times each everyday operation through each interface, with a small input and ten times as much.
 
-The figures of a row are those of the small and the large input. Commands that change a stack
-include the time for which they watch its new replicas.
+Commands that change a stack include the time for which they watch its new replicas.
 """
 
 # The other parts have no annotations.
@@ -12,7 +11,6 @@ import itertools
 import re
 import shutil
 from argparse import ArgumentParser, Namespace
-from collections.abc import Iterator
 from typing import NamedTuple
 
 import wide_usage
@@ -20,7 +18,7 @@ from cluster import Cluster
 from load import Cgroup, CpuOfOthers
 from table import Table
 from wide_clients import DAEMON_VARIABLES, Clients
-from wide_groups import GROUPS, Group, Operation
+from wide_groups import GROUPS, Operation
 from wide_relay import Relay
 from wide_usage import FACTOR, Usage, describe, outgrown
 
@@ -48,6 +46,10 @@ def title(operation: Operation) -> str:
     return f"{operation.interface}: `{operation.command}`"
 
 
+def chosen(options: Namespace, group: str) -> list[Operation]:
+    return [it for it in GROUPS[group].operations if re.search(options.wide_only, title(it))]
+
+
 def run(clients: Clients, relay: Relay, daemon: int, operation: Operation) -> Usage:
     number = str(next(RUNS))
     command, before, after = (text.replace("RUN", number) for text in operation[1:])
@@ -60,38 +62,43 @@ def run(clients: Clients, relay: Relay, daemon: int, operation: Operation) -> Us
     return usage
 
 
-def usages(
-    options: Namespace, cgroup: Cgroup, group: Group, size: int
-) -> Iterator[tuple[Operation, Usage | None, CpuOfOthers]]:
+def measure_size(
+    options: Namespace, rows: Table, cgroup: Cgroup, name: str, size: int
+) -> dict[str, Usage | None]:
     """Runs a group's operations on a new server. One that fails has no usage."""
     home = options.scratch / "wide"
     shutil.rmtree(home, ignore_errors=True)
+    usages: dict[str, Usage | None] = {}
     with (
         Cluster(options, managers=1, environment=DAEMON_VARIABLES) as cluster,
         contextlib.closing(Relay()) as relay,
     ):
         cluster.load_image()
         clients = Clients(cluster, relay, home)
-        group.prepare(clients, size)
+        GROUPS[name].prepare(clients, size)
         daemon = cluster.daemon(clients.node)
-        for operation in group.operations:
-            usage = None
-            with CpuOfOthers(cgroup) as others:
-                try:
+        for operation in chosen(options, name):
+            what = f"{size:,} {name}, {title(operation)}"
+            try:
+                with CpuOfOthers(cgroup) as others:
                     runs = [run(clients, relay, daemon, operation) for _ in range(options.repeats)]
-                    usage = wide_usage.median(runs)
-                except RuntimeError as error:
-                    print(f"   {title(operation)} has failed with {size:,}: {error}", flush=True)
-            yield operation, usage, others
+            except RuntimeError as error:
+                print(f"   {what} has failed: {error}", flush=True)
+                usages[what] = None
+            else:
+                usages[what] = usage = wide_usage.median(runs)
+                rows.add(what, (usage.ms, describe(usage), others))
+    return usages
 
 
 def print_worst(results: list[Result]) -> None:
-    slowest = sorted(results, key=lambda result: -result.large.ms)
-    outgrowing = [result for result in results if outgrown(result.small, result.large)]
-    for heading, chosen in (("Slowest", slowest[:WORST_ROWS]), ("Outgrow their input", outgrowing)):
-        print(f"\n{heading}:{'' if chosen else ' none'}")
-        for what, small, large in chosen:
-            print(f"   {what}: {describe(small, large)} {' '.join(outgrown(small, large))}")
+    print("\nThe slowest:")
+    for result in sorted(results, key=lambda result: -result.large.ms)[:WORST_ROWS]:
+        print(f"   {result.what}: {describe(result.large)}")
+    for what, small, large in results:
+        if figures := outgrown(small, large):
+            print(f"Grows faster than its input, in {', '.join(figures)}: {what}")
+            print(f"   from {describe(small)}\n   to {describe(large)}")
 
 
 def measure(options: Namespace, rows: Table, cgroup: Cgroup) -> None:
@@ -100,21 +107,16 @@ def measure(options: Namespace, rows: Table, cgroup: Cgroup) -> None:
 
     results, failures = [], 0
     for name in options.wide_group or GROUPS:
-        group = GROUPS[name]
-        chosen = [it for it in group.operations if re.search(options.wide_only, title(it))]
-        if not chosen:
+        if not chosen(options, name):
             continue
-        group = group._replace(operations=chosen)
-        size = max(1, round(group.size * options.wide_scale))
-
-        smalls = {operation: usage for operation, usage, _ in usages(options, cgroup, group, size)}
-        for operation, large, others in usages(options, cgroup, group, size * FACTOR):
-            if not (large and (small := smalls[operation])):
+        size = max(1, round(GROUPS[name].size * options.wide_scale))
+        smalls = measure_size(options, rows, cgroup, name, size)
+        larges = measure_size(options, rows, cgroup, name, size * FACTOR)
+        for small, (what, large) in zip(smalls.values(), larges.items(), strict=True):
+            if small and large:
+                results.append(Result(what, small, large))
+            else:
                 failures += 1
-                continue
-            what = f"{size:,} · {size * FACTOR:,} {name}, {title(operation)}"
-            rows.add(what, ([small.ms, large.ms], describe(small, large), others))
-            results.append(Result(what, small, large))
 
     print_worst(results)
     if failures:

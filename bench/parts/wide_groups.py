@@ -7,7 +7,7 @@ import base64
 import json
 import os
 import random
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
@@ -48,18 +48,18 @@ def live(*lists: str) -> list[Operation]:
     return by("dashboard", *(f"/ui/live --json '{query}'" for query in queries))
 
 
-def service(hosts: int = 0, volumes: list[str] | None = None, first: str = "true") -> object:
+def service(hosts: int = 0, volumes: Sequence[str] = (), first: str = "true") -> object:
     return {
         "image": IMAGE,
         "command": ["sh", "-c", f"trap exit TERM; {first}; {HTTP} & wait"],
         "environment": {"VERSION": "${VERSION:-0}"},
         "x-ports": [f"www{n}.${{COMPOSE_PROJECT_NAME}}.test:8080/https" for n in range(hosts)],
-        "volumes": volumes or [],
+        "volumes": volumes,
     }
 
 
-def deploy(clients: Clients, volumes: list[str] | None = None, **services: object) -> None:
-    compose = {"services": services, "volumes": {name: {} for name in volumes or []}}
+def deploy(clients: Clients, services: dict[str, object], volumes: Sequence[str] = ()) -> None:
+    compose = {"services": services, "volumes": {name: {} for name in volumes}}
     (clients.project / "compose.yaml").write_text(json.dumps(compose))
     clients.run("deploy")
 
@@ -70,23 +70,23 @@ def set_up_backups(clients: Clients) -> None:
 
 
 def stacks(clients: Clients, count: int) -> None:
-    deploy(clients, web=service(hosts=1))
+    deploy(clients, {"web": service(hosts=1)})
     for number in range(1, count):
         clients.run(f"deploy --name other{number} {'--detach' if number % 10 else ''}")
     clients.run("wait deployments --all --for condition=Available --timeout 5m", "kubectl")
 
 
 def services(clients: Clients, count: int) -> None:
-    deploy(clients, web=service(), **{f"worker{n}": service() for n in range(1, count)})
+    deploy(clients, {"web": service()} | {f"worker{n}": service() for n in range(1, count)})
 
 
 def domains(clients: Clients, count: int) -> None:
-    deploy(clients, web=service(hosts=count))
+    deploy(clients, {"web": service(hosts=count)})
 
 
 def volumes(clients: Clients, count: int) -> None:
     names = [f"v{number}" for number in range(count)]
-    deploy(clients, names, web=service(volumes=[f"{name}:/{name}" for name in names]))
+    deploy(clients, {"web": service(volumes=[f"{name}:/{name}" for name in names])}, names)
     set_up_backups(clients)
 
 
@@ -97,7 +97,7 @@ def files(clients: Clients, count: int) -> None:
         path.parent.mkdir(parents=True, exist_ok=True)
         path.write_bytes(generator.randbytes(FILE_BYTES))
     (clients.project / "Dockerfile").write_text(f"FROM {IMAGE}\nCOPY data /data\n")
-    deploy(clients, ["v0"], web=service(volumes=["./data:/data", "v0:/v0"]))
+    deploy(clients, {"web": service(volumes=["./data:/data", "v0:/v0"])}, ["v0"])
     clients.run("cp data web:/v0")
     set_up_backups(clients)
 
@@ -107,7 +107,7 @@ def tables(clients: Clients, count: int) -> None:
     if not archives:
         raise FileNotFoundError("set PONTOON_IMAGES, which `cargo xtask setup --env` prints")
     clients.run(f"image load '{Path(archives, 'postgres.tar').resolve()}'")
-    deploy(clients, web=service())
+    deploy(clients, {"web": service()})
     clients.run("db add postgres:17")
     table = "create table t{} as select generate_series(1, 100);"
     clients.run(f"db connect -- -c '{''.join(map(table.format, range(count)))}'")
@@ -115,14 +115,14 @@ def tables(clients: Clients, count: int) -> None:
 
 
 def backups(clients: Clients, count: int) -> None:
-    deploy(clients, ["v0"], web=service(volumes=["v0:/v0"], first="echo a > /v0/file"))
+    deploy(clients, {"web": service(volumes=["v0:/v0"], first="echo a > /v0/file")}, ["v0"])
     clients.run(f"backup setup {clients.project.parent}/backups --keep-last {2 * count + 10}")
     for _ in range(count):
         clients.run("backup now")
 
 
 def log_lines(clients: Clients, count: int) -> None:
-    deploy(clients, web=service(first=f"busybox seq {count}"))
+    deploy(clients, {"web": service(first=f"busybox seq {count}")})
 
 
 def keys(clients: Clients, count: int) -> None:

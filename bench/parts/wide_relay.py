@@ -28,7 +28,9 @@ class Direction:
         self.arrived = 0
 
 
-def forward(source: socket.socket, target: socket.socket, own: Direction, trip: Callable[[], int]) -> None:
+def forward(
+    source: socket.socket, target: socket.socket, own: Direction, trip: Callable[[], int]
+) -> None:
     """Copies one direction of a connection until it ends."""
     chunks: queue.Queue[tuple[float, int, bytes]] = queue.Queue(CHUNKS_MAX)
 

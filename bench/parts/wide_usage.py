@@ -31,7 +31,9 @@ class Usage(NamedTuple):
     daemon_mb: float
 
 
-def measure(command: list[str], directory: Path, variables: dict[str, str], daemon: int, relay: Relay) -> Usage:
+def measure(
+    command: list[str], directory: Path, variables: dict[str, str], daemon: int, relay: Relay
+) -> Usage:
     status = f"/proc/{daemon}/status"
     # This resets the peak.
     Path(f"/proc/{daemon}/clear_refs").write_text("5")
@@ -75,11 +77,8 @@ def outgrown(small: Usage, large: Usage) -> list[str]:
     return [name for name in limits if getattr(large, name) > limits[name] * FACTOR * TOLERANCE]
 
 
-def describe(small: Usage, large: Usage) -> str:
-    both = {
-        name: f"{getattr(small, name):,.0f} · {getattr(large, name):,.0f}" for name in Usage._fields
-    }
-    trips = "{round_trips} round trips; " if large.round_trips else ""
-    client = "client {client_ms} ms of CPU, {client_mb} MB"
-    daemon = "daemon {daemon_ms} ms of CPU, {daemon_mb} MB more"
-    return f"{{ms}} ms ({trips}{client}; {daemon})".format(**both)
+def describe(usage: Usage) -> str:
+    trips = f"{usage.round_trips:,.0f} round trips; " if usage.round_trips else ""
+    client = f"client {usage.client_ms:,.0f} ms of CPU, {usage.client_mb:,.0f} MB"
+    daemon = f"daemon {usage.daemon_ms:,.0f} ms of CPU, {usage.daemon_mb:,.0f} MB more"
+    return f"{usage.ms:,.0f} ms ({trips}{client}; {daemon})"

@@ -1,5 +1,7 @@
 //! `pontoon kv`: Consul's key/value store, compatible with `consul kv`.
 
+mod import;
+
 use std::io::{Read, Write};
 use std::path::Path;
 use std::time::Duration;
@@ -82,7 +84,7 @@ pub(super) async fn run(options: KvOptions, output: OutputFormat) -> anyhow::Res
             let entries = get_entries(&consul, normalize_key(&prefix)?).await?;
             Ok(output::print_json(&format_export(&entries)?)?)
         }
-        KvCommand::Import { file } => import(&consul, output, &file).await,
+        KvCommand::Import { file } => import::run(&consul, output, &file).await,
     }
 }
 
@@ -345,21 +347,6 @@ fn format_export(entries: &[Value]) -> anyhow::Result<String> {
 fn go_string(text: &str) -> anyhow::Result<String> {
     let quoted = serde_json::to_string(text)?;
     Ok(quoted.replace('<', "\\u003c").replace('>', "\\u003e").replace('&', "\\u0026"))
-}
-
-/// `kv import`: writes the keys one after the other.
-async fn import(consul: &ConsulClient, output: OutputFormat, file: &str) -> anyhow::Result<()> {
-    let file = file.strip_prefix('@').unwrap_or(file);
-    let bytes = read_limited(Path::new(file), EXPORT_MAX)?;
-    let mut keys = Vec::new();
-    for (key, flags, value) in parse_export(&bytes).with_context(|| format!("import {file}"))? {
-        put(consul, &key, &format!("flags={flags}"), value).await?;
-        if !is_json_or_yaml(output) {
-            output::print_line(&format!("Imported: {key}"))?;
-        }
-        keys.push(key);
-    }
-    if is_json_or_yaml(output) { output::print_document(output, &json!(keys)) } else { Ok(()) }
 }
 
 /// Parses an export into keys, flags and values. This is done completely before any key is written.
