@@ -1,7 +1,7 @@
-"""Whether a server's memory and disk usage level off while one stack is deployed again and again."""
+"""Whether a server's memory and disk usage level off during many deploys of one stack."""
 
-# Each deploy replaces a replica that has written to its log. The run has five parts, and each result
-# is the peak of one part, because the store's log and the allocator grow and shrink in cycles.
+# Each deploy replaces a replica that has written to its log. The run has five parts, and a result is
+# the peak of one part, because the store's log and the allocator grow and shrink in cycles.
 #
 # Three things grow by design until they reach a limit: events are kept for an hour, the store keeps
 # 10,000 revisions, and the history 5,000 changes. So a run of under 90 minutes may not level off.
