@@ -32,7 +32,7 @@ mod sets;
 mod snapshots;
 pub mod source;
 pub mod standbys;
-mod temporary_access;
+pub mod temporary_access;
 mod transfer;
 mod uploads;
 
