@@ -1,6 +1,6 @@
 """Whether a server's memory and disk usage level off during many deploys of one stack."""
 
-# Each deploy replaces a replica that has written to its log. The run has five parts, and a result is
+# Each deploy replaces a replica that has written to its log. The run has five parts. A result is
 # the peak of one part, because the store's log and the allocator grow and shrink in cycles.
 #
 # Three things grow by design until they reach a limit: events are kept for an hour, the store keeps
