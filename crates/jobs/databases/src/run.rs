@@ -252,6 +252,7 @@ impl Attempt<'_> {
     async fn remove(&self) -> Result<String, RpcError> {
         let service = self.service();
         let state = self.settled().await?;
+        let of_primary = self.pair().map(|state| state.pair.primary_seat().volume.clone());
         if let Some(record) = state.version.controls.databases.get(service) {
             if let Ok(database) = state.database(service) {
                 self.lock_volumes(database, record).await?;
@@ -267,7 +268,10 @@ impl Attempt<'_> {
                 self.delete_volume(&volume).await;
             }
         }
-        Ok(format!("Removed {service}. To recover its data, see `pontoon volume undelete`."))
+        let volume = of_primary.map(|name| format!(" {name}")).unwrap_or_default();
+        Ok(format!(
+            "Removed {service}. To recover its data, see `pontoon volume undelete{volume}`."
+        ))
     }
 
     async fn discard_undo(&self, switched_at: Timestamp) -> Result<String, RpcError> {

@@ -223,6 +223,7 @@ fn a_forgotten_primary_is_offered(world: &World) {
     });
     let ask = ["db", "connect", "--stack", "shop", "--", "-qAtc", "create table too_early ()"];
     assert!(world.pontoon("a", &ask).expect_error().contains("read-only"));
+    assert!(shop.pontoon("stack rm shop --yes").expect_error().contains("db failover postgres"));
 
     let peer = wait_until("the pair is read", || shop.stored()).spec.peer;
     let forced = wait_until("the peer's volume is recorded again", || {
