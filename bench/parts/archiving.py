@@ -6,8 +6,8 @@
 # pgbench runs for 60 s without archiving and then with it, and the result is the median of three
 # rounds. The base backup and the restore are timed once. Pontoon runs PostgreSQL 17 in a container,
 # while pgBackRest runs it directly on the host. Both sides compress and encrypt their backups, and
-# store them on the same disk. Each base backup follows a run of pgbench and a checkpoint, and counts
-# until its WAL is archived too.
+# store them on the same disk. Each base backup follows a run of pgbench and a checkpoint, and
+# counts until its WAL is archived too.
 
 # The other parts have no annotations.
 # mypy: allow-untyped-calls
