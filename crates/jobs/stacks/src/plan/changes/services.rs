@@ -13,6 +13,7 @@ use super::Specs;
 use super::variables::{secrets, written};
 use crate::plan::displaced::displaced_by;
 use crate::plan::runs::needs_restart;
+use crate::read::databases::pair::has_successor;
 
 pub(super) fn changes(
     desired: &DesiredStack,
@@ -35,7 +36,11 @@ pub(super) fn changes(
             _ if service.runs_once() => Some(line(PlannedAction::Run, name, "runs once")),
             None => Some(line(PlannedAction::Add, name, &size(&service.spec))),
             Some((old, found)) => {
-                update(old, service, effect(&found, &service.spec, cache), &rewritten).or_else(
+                let effect = effect(&found, &service.spec, cache);
+                let switches_over =
+                    effect == UpdateEffect::Tasks && has_successor(desired, service, cache);
+                let change = update(old, service, effect, &rewritten);
+                change.map(|it| PlannedChange { gap: it.gap && !switches_over, ..it }).or_else(
                     || {
                         let again = || line(PlannedAction::Run, name, "failed, and will run again");
                         needs_restart(service, namespace, cache).then(again)

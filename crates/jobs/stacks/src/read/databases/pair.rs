@@ -98,6 +98,16 @@ pub(crate) fn is_in_sync(pair: &PostgresPair) -> bool {
         && matches!(status, Some(Status::Streaming(standby)) if recorded == Some(standby.run))
 }
 
+/// Whether a standby would take over before a rollout replaces this service's server.
+pub(crate) fn has_successor(
+    desired: &DesiredStack,
+    service: &DesiredService,
+    cache: &Cache,
+) -> bool {
+    let pair = database_of(desired, service).and_then(|it| find(&desired.name, &it.name, cache));
+    pair.is_some_and(|pair| is_in_sync(&pair))
+}
+
 /// Whether this node has the primary, and the other one has nothing that could replace it.
 pub(crate) fn has_only_copy(pair: &PostgresPair, node: &str) -> bool {
     let other = pair.status.reports.get(&pair.other_seat(node).node).and_then(|it| it.report);

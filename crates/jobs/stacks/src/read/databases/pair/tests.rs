@@ -81,6 +81,17 @@ fn a_deployment_only_needs_a_seat_that_has_every_commit() {
 }
 
 #[test]
+fn only_a_standby_with_every_commit_saves_the_downtime() {
+    let desired = desired();
+    for (phase, expected) in [(Phase::Promotable, true), (Phase::Syncing, false)] {
+        let mut cache = cache_with(&[]);
+        insert(&mut cache, PostgresPair::RESOURCE, json!(pair("a", phase, 2)));
+
+        assert_eq!(has_successor(&desired, &desired.services[0], &cache), expected);
+    }
+}
+
+#[test]
 fn a_restarted_standby_is_not_in_sync() {
     assert!(is_in_sync(&pair("a", Phase::Promotable, 2)));
     assert!(!is_in_sync(&pair("a", Phase::Promotable, 3)));
