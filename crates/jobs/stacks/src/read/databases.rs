@@ -35,6 +35,11 @@ pub enum DatabaseError {
         "the stack {stack} is attached to {database}; first run `pontoon db detach` for that stack"
     )]
     InUse { database: String, stack: String },
+    #[error(
+        "it's unknown which server of {database} has the newest data; first run `pontoon db \
+         failover {database} --stack {stack} --force`"
+    )]
+    NoChosenCopy { stack: String, database: String },
     #[error("{database} isn't running; check it with `pontoon stack show {stack}`")]
     NotRunning { stack: String, database: String },
     #[error("{0}")]

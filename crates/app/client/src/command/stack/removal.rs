@@ -12,7 +12,6 @@ use super::client::StackClient;
 use super::{previews, retained};
 use crate::cli::{Confirm, OutputFormat, Question};
 use crate::client::explain_not_found;
-use crate::command::pairs;
 use crate::output;
 
 const REMOVAL_TIMEOUT: Duration = Duration::from_secs(60);
@@ -30,9 +29,6 @@ pub(super) async fn run(
         Some(_) => previews::names(client).await?,
         None => Vec::new(),
     };
-    if !stack.spec.version.stopped && stack.metadata.deletion_timestamp.is_none() {
-        check_pairs(client, &stack).await?;
-    }
     if confirm.dry_run {
         // The manager checks that this user may delete it.
         client.cluster.call(Method::DELETE, &(client.path() + "?dryRun=All"), None).await?;
@@ -44,23 +40,6 @@ pub(super) async fn run(
         return Ok(());
     }
     remove(client, output).await
-}
-
-/// The next deploy gets the volume of the recorded primary, which a restored store may not know.
-async fn check_pairs(client: StackClient<'_>, stack: &Stack) -> anyhow::Result<()> {
-    let name = stack.full_name();
-    for pair in pairs::list(client.cluster, Some(name.namespace.as_str())).await? {
-        let can_be_chosen = pair.seats().iter().any(|seat| pair.can_be_forced(&seat.node));
-        if pair.spec.stack == name.name && pair.status.recovery.is_some() && can_be_chosen {
-            let database = &pair.spec.database;
-            bail!(
-                "it's unknown which server of {database} has the newest data; first run `pontoon \
-                 db failover {database} --stack {} --force`",
-                name.argument()
-            );
-        }
-    }
-    Ok(())
 }
 
 fn effect(stack: &Stack, previews: &[String]) -> String {

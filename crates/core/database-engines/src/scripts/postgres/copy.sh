@@ -2,6 +2,11 @@
 # Copies settings, roles and all databases to another server. Each `load_*` function reads the output
 # of the matching `dump_*` function.
 
+# read_file PATH: a standby's access rules stay behind. They aren't even valid without TLS.
+read_file() {
+    if [[ $1 == */pg_hba.conf ]]; then sed '/# pontoon-pair$/d' "$1"; else cat "$1"; fi
+}
+
 # Writes `file BASE64. NAME` for access rules and certificates, and `setting FILE NAME VALUE`.
 dump_settings() {
     local path obstacle
@@ -9,7 +14,7 @@ dump_settings() {
     obstacle=$(archive_obstacle)
     [ -z "$obstacle" ] || refuse "$obstacle"
     for path in "$PGDATA"/{pg_hba.conf,pg_ident.conf,*.crt,*.crl,*.key,*.pem}; do
-        if [ -f "$path" ]; then echo "file $(base64 < "$path" | tr -d '\n'). ${path##*/}"; fi
+        if [ -f "$path" ]; then echo "file $(read_file "$path" | base64 | tr -d '\n'). ${path##*/}"; fi
     done
     sql --command "SELECT format('setting %s %s ''%s''',
             CASE WHEN sourcefile LIKE '%/postgresql.auto.conf' THEN 'auto' ELSE 'main' END,

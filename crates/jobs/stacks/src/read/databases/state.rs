@@ -8,6 +8,7 @@ use pontoon_compose::databases::DatabaseService;
 use pontoon_diagnosis::stack::{
     read_only_databases, rejected_logins, restarted_databases, stale_indexes,
 };
+use pontoon_model::postgres_pair::PostgresPair;
 use pontoon_model::resource::STACKS;
 use pontoon_model::stack::{DeploymentPhase, StackName};
 use pontoon_model::status::Status;
@@ -71,7 +72,7 @@ pub(crate) async fn load(
 /// Checks that no other stack needs the databases of a stack that is about to be removed.
 ///
 /// # Errors
-/// If one is attached.
+/// If one is attached, or if the next deploy wouldn't know which volume has its data.
 pub fn check_removal(owner: &Stack, cache: &Cache) -> Result<(), DatabaseError> {
     let name = owner.full_name();
     // Otherwise two stacks that are attached to each other would block their namespace's deletion.
@@ -91,6 +92,23 @@ pub fn check_removal(owner: &Stack, cache: &Cache) -> Result<(), DatabaseError> 
         if is_attached && !client.meta().is_terminating() {
             let (database, stack) = (login.database.clone(), login.created_for.clone());
             return Err(DatabaseError::InUse { database, stack });
+        }
+    }
+    check_pairs(owner, cache)
+}
+
+/// The next deploy gets the volume of the recorded primary, which a restored store may not know.
+fn check_pairs(owner: &Stack, cache: &Cache) -> Result<(), DatabaseError> {
+    // Nobody can choose a copy in these states, so a refusal would be for good.
+    if owner.spec.version.stopped || owner.metadata.deletion_timestamp.is_some() {
+        return Ok(());
+    }
+    let name = owner.full_name();
+    for pair in cache.list::<PostgresPair>(Some(name.namespace.as_str())) {
+        let can_be_chosen = pair.seats().iter().any(|seat| pair.can_be_forced(&seat.node));
+        if pair.spec.stack == name.name && pair.status.recovery.is_some() && can_be_chosen {
+            let database = pair.spec.database.clone();
+            return Err(DatabaseError::NoChosenCopy { stack: name.argument(), database });
         }
     }
     Ok(())
