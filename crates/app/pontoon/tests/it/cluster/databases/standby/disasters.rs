@@ -255,7 +255,8 @@ fn a_removed_standby_stays_the_standby(world: &World) {
     world.kill(standby);
     shop.wait_for_writers_except(standby);
     shop.db("standby rm --yes").expect_ok();
-    shop.start(standby);
+    world.start(standby);
+    world.wait_for_nodes("a", NODES.len());
     wait_until_in_no_pair(world, standby);
 
     restore_state(&shop, &state);
