@@ -119,10 +119,10 @@ fn the_peer_takes_over_and_the_first_claim_is_rebuilt(world: &World) {
     let deleted_in = |namespace| {
         world.pontoon("a", &["volume", "ls", "--deleted", "-n", namespace]).expect_ok().out
     };
-    wait_until("the old data is kept", || {
-        deleted_in("team").contains(&spec.home.volume).then_some(())
-    });
-    assert!(!deleted_in("default").contains(&spec.home.volume));
+    // The table has the stack in a column of its own.
+    let name = spec.home.volume.trim_start_matches("shop_");
+    wait_until("the old data is kept", || deleted_in("team").contains(name).then_some(()));
+    assert!(!deleted_in("default").contains(name));
 }
 
 fn the_peers_commits_are_archived(world: &World) {
