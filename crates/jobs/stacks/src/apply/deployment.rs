@@ -298,7 +298,7 @@ impl Run<'_> {
         }
         if has_run {
             let adjustment = version.controls.adjustment.as_ref().filter(|_| !is_way_back);
-            runs::leave_out_ended(&mut desired, adjustment, &host.view.read());
+            runs::leave_out_ended(&mut desired, &version.controls, adjustment, &host.view.read());
         }
         dependents::follow_dependencies(&mut desired, &host.view.read());
         if !is_way_back {

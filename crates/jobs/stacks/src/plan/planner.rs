@@ -89,7 +89,8 @@ impl Planner<'_> {
         warnings.lock().extend(notices);
         if origin.is_some() {
             let adjustment = version.controls.adjustment.as_ref();
-            runs::leave_out_ended(&mut desired, adjustment, &self.reader.view.read());
+            let cache = self.reader.view.read();
+            runs::leave_out_ended(&mut desired, &version.controls, adjustment, &cache);
         }
         dependents::follow_dependencies(&mut desired, &self.reader.view.read());
         if let Some(host) = host {

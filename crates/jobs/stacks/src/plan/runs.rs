@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::Pod;
 use pontoon_cache::Cache;
+use pontoon_compose::databases::copy_name;
 use pontoon_compose::{DesiredService, DesiredStack, Lifetime};
 use pontoon_controllers::volumes::record_on;
 use pontoon_model::docker_volumes::mounted_by;
@@ -13,7 +14,7 @@ use pontoon_model::names::ANNOTATION_JOB_ITERATION;
 use pontoon_model::pod_state::{PodExt, PodPhase};
 use pontoon_services::tasks::{Task, TaskService, TaskSource, TaskState, of_service};
 use pontoon_services::{FoundService, named};
-use pontoon_stack_types::Adjustment;
+use pontoon_stack_types::{Adjustment, StackControls};
 
 pub(crate) fn tasks(cache: &Cache, found: &FoundService) -> Vec<Task> {
     let service = TaskService::new(cache, &found.workload).map(Arc::new);
@@ -71,9 +72,9 @@ pub(crate) fn has_outdated_pod(service: &DesiredService, namespace: &str, cache:
 
 /// Leaves out of a version that has run before those services that have proven to be jobs. An old
 /// migration may fail on a new schema.
-/// A service that the user restarts or scales by name stays.
 pub(crate) fn leave_out_ended(
     desired: &mut DesiredStack,
+    controls: &StackControls,
     adjustment: Option<&Adjustment>,
     cache: &Cache,
 ) {
@@ -90,15 +91,26 @@ pub(crate) fn leave_out_ended(
         is_job(runs, policy.is_some_and(|policy| policy.condition != "none"))
     };
 
-    let jobs = desired.services.extract_if(.., |service| {
-        service.lifetime == Lifetime::MayEnd
-            && has_ended(service)
-            && !adjustment.is_some_and(|adjustment| adjustment.names(&service.name))
-    });
+    let jobs = desired
+        .services
+        .extract_if(.., |service| may_be_job(service, controls, adjustment) && has_ended(service));
     let jobs = BTreeSet::from_iter(jobs.map(|job| job.name));
     for service in &mut desired.services {
         service.dependencies.retain(|needed| !jobs.contains(&needed.service));
     }
+}
+
+/// A service that the user restarts or scales by name stays. So do the servers of a database that a
+/// `db` command has changed: they exit with 0 when Pontoon stops them, as in a switchover.
+fn may_be_job(
+    service: &DesiredService,
+    controls: &StackControls,
+    adjustment: Option<&Adjustment>,
+) -> bool {
+    let name = &service.name;
+    service.lifetime == Lifetime::MayEnd
+        && !adjustment.is_some_and(|adjustment| adjustment.names(name))
+        && !controls.databases.keys().any(|it| it == name || copy_name(it) == *name)
 }
 
 fn image_of(task: &Task) -> Option<&str> {
@@ -133,6 +145,19 @@ fn is_job(runs: impl Iterator<Item = PastRun>, restarts: bool) -> bool {
 mod tests {
     use super::TaskState::{Complete, Failed, Running, Shutdown};
     use super::*;
+    use crate::read::needs::tests::desired;
+
+    #[test]
+    fn a_database_that_a_command_has_changed_is_never_a_job() {
+        let mut controls = StackControls::default();
+        controls.databases.entry("db".to_owned()).or_default();
+        for (name, expected) in [("db", false), ("db-copy", false), ("migrate", true)] {
+            let file = format!("services: {{{name}: {{image: a, restart: 'no'}}}}");
+            let service = desired("default", "shop", &file).services.remove(0);
+            assert_eq!(service.lifetime, Lifetime::MayEnd);
+            assert_eq!(may_be_job(&service, &controls, None), expected, "{name}");
+        }
+    }
 
     #[test]
     fn a_service_is_a_job_if_its_former_task_has_ended_by_itself() {
