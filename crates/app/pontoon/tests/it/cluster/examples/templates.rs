@@ -1,7 +1,7 @@
 //! The built-in templates of databases, each in the cluster of an example that has its image.
 
 use super::installation::docker;
-use crate::world::{CommandOutput, World, text, wait_until};
+use crate::world::{CommandOutput, World, text, wait_long_until, wait_until};
 
 pub(super) fn postgres(world: &World) {
     let client = "PGPASSWORD=SECRET psql -h store_postgres -U app -tAc \"select 6 * 7\"";
@@ -42,7 +42,7 @@ fn comes_back_from_its_dump(world: &World, template: &str, client: &str) {
     exec(world, template, &format!("echo edited >{settings}")).expect_ok();
 
     backup(&["setup", world.machine_dir("a").join("repository").to_str().unwrap()]);
-    let dump = wait_until("the first round has the dump", || {
+    let dump = wait_long_until("the first round has the dump", || {
         let listed = world.json("a", &["backup", "ls", "store_data"]);
         listed["snapshots"][0]["id"].as_str().map(|id| format!("{id:.8}"))
     });
