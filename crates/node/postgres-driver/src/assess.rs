@@ -23,7 +23,7 @@ const STALL: Duration = Duration::from_secs(30);
 const ASKING_INTERVAL: Duration = Duration::from_secs(1);
 /// After this many answers of yes in a row, the primary doesn't have the WAL.
 const FUTILE_OFFERS: u32 = 4;
-/// How long users are told about another role's connection under a link's name.
+/// How long the warning stays after another role has connected with the standby's application name.
 const INTRUDER_WARNING: Duration = Duration::from_secs(3600);
 
 /// How long a value has stayed the same.

@@ -1,6 +1,8 @@
 //! Daemons that are down while their machines run: pods keep running, and are replaced only after a
 //! long outage.
 
+use std::collections::BTreeSet;
+
 use super::failure::{cluster_with_hello, other_names, wait_for_leader};
 use super::load::{ClusterLoad, LoadCounts};
 use super::partition::assigned_pod_count;
@@ -90,11 +92,16 @@ fn service_url(world: &World, at: &str) -> String {
 }
 
 /// Sends six requests from a machine to the service `hello`, which balances them over its six pods.
-/// Returns whether all succeed, so that the service has no endpoint that is down.
-fn all_requests_succeed(world: &World, machine: &str, url: &str) -> bool {
+/// Returns the pod of each response.
+fn responders(world: &World, machine: &str, url: &str) -> Vec<String> {
     let binary = binary().to_str().unwrap();
     let result = world.run_inside(machine, &[binary, "hello", "get", url, "--times", "6"]);
-    result.out.lines().filter_map(pod_in_response).count() == 6
+    result.out.lines().filter_map(pod_in_response).collect()
+}
+
+/// Whether the service `hello` has no endpoint that is down.
+fn all_requests_succeed(world: &World, machine: &str, url: &str) -> bool {
+    responders(world, machine, url).len() == 6
 }
 
 /// Of the managers a and b, a is lost, so that there is no leader, and the daemon of b restarts. Then
@@ -110,6 +117,10 @@ fn a_worker_rebooted_without_a_leader_leaves_the_services() {
     let has_pod = |name: &str| pods.iter().any(|(_, node)| node == name);
     assert!(has_pod("b") && has_pod("c"), "{pods:?}");
     let url = service_url(&world, "b");
+    // A pod becomes an endpoint only after it is ready, and that takes a leader.
+    wait_until("each pod gets a request", || {
+        (BTreeSet::from_iter(responders(&world, "b", &url)).len() == 6).then_some(())
+    });
     world.kill("a");
     wait_until("there is no leader", || {
         (world.json_or_null("b", &["status"])["leader"] == "none").then_some(())

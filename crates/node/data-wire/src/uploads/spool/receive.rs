@@ -18,7 +18,7 @@ use super::{discard, temporary};
 
 /// How many chunks the hashing may lag behind the writing.
 const CHUNKS_WAITING: usize = 16;
-/// The disk is told to start writing after this many bytes.
+/// Writeback starts after this many bytes, so that the final sync has little left to write.
 const WRITEBACK_BYTES: u64 = 8 << 20;
 
 /// An upload that is being received. Dropping it deletes it.
