@@ -6,6 +6,7 @@ mod caller;
 mod catalog;
 mod deploy;
 mod lists;
+mod plain;
 mod repository;
 mod session;
 mod stored;
@@ -15,10 +16,10 @@ mod versions;
 use std::sync::{Arc, Weak};
 
 use futures::future::BoxFuture;
-use http::{Method, Request, Response, StatusCode};
+use http::{HeaderValue, Method, Request, Response, StatusCode};
 use parking_lot::Mutex;
 use pontoon_apiserver::AdmissionNotes;
-use pontoon_build_wire::{PROJECT_PROTOCOL, ProjectClient};
+use pontoon_build_wire::{EARLY_ANSWERS_HEADER, PROJECT_PROTOCOL, ProjectClient};
 use pontoon_cluster::rpc::{RpcError, json, read_json};
 use pontoon_dialect::MountedApi;
 use pontoon_http::Body;
@@ -95,6 +96,9 @@ impl Projects {
         let kind = uri.path().strip_prefix(PROJECTS_PATH).unwrap_or_default();
         if let Some(app) = kind.strip_prefix(CATALOG_PATH) {
             return self.serve_catalog(caller, app, request).await;
+        }
+        if plain::is_plain(&request) {
+            return Box::pin(self.serve_plain(caller, kind, request)).await;
         }
         match kind {
             "problems" if is_read => Ok(json(&lists::problems(&caller).await?)),
@@ -196,7 +200,8 @@ impl Projects {
         F: Future<Output = Result<O::Result, String>> + Send + 'static,
     {
         let turn = self.turn_of(&caller, O::KIND)?;
-        upgrade::accept(request, PROJECT_PROTOCOL, &self.host.stop, move |stream| {
+        let stop = &self.host.stop;
+        let mut response = upgrade::accept(request, PROJECT_PROTOCOL, stop, move |stream| {
             Box::pin(async move {
                 let _turn = turn;
                 let Ok((client, order)) = ProjectClient::accept(stream).await else { return };
@@ -212,7 +217,9 @@ impl Projects {
                 };
                 client.finish(result).await;
             })
-        })
+        })?;
+        response.headers_mut().insert(EARLY_ANSWERS_HEADER, HeaderValue::from_static("1"));
+        Ok(response)
     }
 }
 

@@ -30,6 +30,7 @@ use http::{HeaderMap, Method, Request, Response, StatusCode, header};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use pontoon_admin_types::services::progress::ProgressLine;
+use pontoon_build_wire::PLAIN_ORDER_TYPE;
 use pontoon_http::{Body, BoxedStream, client, full};
 use pontoon_model::names::NAMESPACE_DEFAULT;
 use serde::de::DeserializeOwned;
@@ -187,14 +188,16 @@ fn is_node(global: &Global) -> bool {
     global.run_dir.exists() || global.data_dir.join(MEMBERSHIP).exists()
 }
 
-/// Whether a request changes the cluster. Reviews and dry runs only ask, and only its sender knows
-/// what an upgrade will do.
+/// Whether a request changes the cluster. Reviews, dry runs and plain orders only ask, and only its
+/// sender knows what an upgrade will do.
 fn is_change<B>(request: &Request<B>) -> bool {
     let uri = request.uri();
     let is_review = uri.path().contains(".k8s.io/v1/selfsubject");
     let is_dry_run = uri.query().is_some_and(|query| query.contains("dryRun=All"));
     let is_upgrade = request.headers().contains_key(header::UPGRADE);
-    !(request.method().is_safe() || is_review || is_dry_run || is_upgrade)
+    let is_order =
+        request.headers().get(header::CONTENT_TYPE).is_some_and(|it| it == PLAIN_ORDER_TYPE);
+    !(request.method().is_safe() || is_review || is_dry_run || is_upgrade || is_order)
 }
 
 /// The client. Its clones share the connection to a remote cluster.
@@ -371,7 +374,7 @@ impl DaemonClient {
         self.call_with_type(Method::PATCH, path, Some(patch), "application/merge-patch+json").await
     }
 
-    async fn call_with_type(
+    pub(crate) async fn call_with_type(
         &self,
         method: Method,
         path: &str,

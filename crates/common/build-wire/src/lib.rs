@@ -29,6 +29,9 @@ pub use mentions::{COMPOSE_VARIABLES, Mentions, referred_variables};
 pub use pontoon_uploads::{Content, Entry, Manifest, Owner};
 pub use project::PROJECT_PROTOCOL;
 pub use project::client::{ProjectEvent, order_project};
+pub use project::early::{
+    AnsweredOrder, EARLY_ANSWERS_HEADER, EarlyAnswers, PLAIN_ORDER_TYPE, PlainResult,
+};
 pub use project::local::LocalProject;
 pub use project::manager::ProjectClient;
 pub use scope::{ProjectScope, wire_path};

@@ -9,6 +9,7 @@
 // path.
 
 pub(crate) mod client;
+pub(crate) mod early;
 #[cfg(test)]
 mod fuzz;
 pub(crate) mod local;
@@ -23,6 +24,8 @@ use std::io::{self, ErrorKind};
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+
+use self::early::AnsweredOrder;
 
 /// The name of the protocol in the header `Upgrade`.
 pub const PROJECT_PROTOCOL: &str = "pontoon-project/1";
@@ -100,8 +103,16 @@ struct BuildFiles {
 #[serde(rename_all = "camelCase")]
 enum ToManager<T> {
     Order(T),
+    /// Only for a manager that has sent [`early::EARLY_ANSWERS_HEADER`].
+    AnsweredOrder(AnsweredOrder),
     Answer(T),
     Refusal(Refusal),
+}
+
+impl ToManager<Value> {
+    fn answer(answer: io::Result<Value>) -> Self {
+        answer.map_or_else(|error| Self::Refusal(error.into()), Self::Answer)
+    }
 }
 
 #[derive(Serialize, Deserialize)]

@@ -2,7 +2,7 @@
 
 use anyhow::ensure;
 use http::header::{CONNECTION, UPGRADE};
-use http::{HeaderValue, Method, Request, Response, StatusCode};
+use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode};
 use hyper::body::Incoming;
 use hyper_util::rt::TokioIo;
 use pontoon_http::{Body, BoxedStream, full};
@@ -15,12 +15,12 @@ const CANNOT_BUILD: &str = "cannot build images because the CLI and daemon versi
 
 impl DaemonClient {
     /// Opens a stream on which a manager speaks this protocol. It's a WebSocket if a proxy may be
-    /// in between, and otherwise a plain upgrade.
+    /// in between, and otherwise a plain upgrade. Also returns the response's headers.
     pub(crate) async fn upgrade(
         &self,
         path: &str,
         protocol: &'static str,
-    ) -> anyhow::Result<BoxedStream> {
+    ) -> anyhow::Result<(BoxedStream, HeaderMap)> {
         if let Some(remote) = &self.remote
             && remote.may_pass_proxy().await?
         {
@@ -28,10 +28,16 @@ impl DaemonClient {
         }
 
         let response = self.send(upgrade_request(path, protocol)?).await?;
-        upgraded(error_for_status(response).await?).await
+        let response = error_for_status(response).await?;
+        let headers = response.headers().clone();
+        Ok((upgraded(response).await?, headers))
     }
 
-    async fn open_websocket(&self, path: &str, protocol: &str) -> anyhow::Result<BoxedStream> {
+    async fn open_websocket(
+        &self,
+        path: &str,
+        protocol: &str,
+    ) -> anyhow::Result<(BoxedStream, HeaderMap)> {
         let mut request = request(Method::GET, path, full(""))?;
         let offer = ByteSocketOffer::new(request.headers_mut(), protocol)?;
         let response = error_for_status(self.send(request).await?).await?;
@@ -40,7 +46,8 @@ impl DaemonClient {
             "the cluster didn't accept a WebSocket. If it's behind a proxy or CDN, turn on \
              WebSocket support there"
         );
-        Ok(offer.open(upgraded(response).await?).await)
+        let headers = response.headers().clone();
+        Ok((offer.open(upgraded(response).await?).await, headers))
     }
 }
 

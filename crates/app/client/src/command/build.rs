@@ -7,8 +7,8 @@ use std::path::Path;
 
 use anyhow::Context;
 use pontoon_build_wire::{
-    BUILDS_PATH, BuildOrder, BuildSummary, DockerLogins, LocalBuild, LocalProject, Mentions,
-    ProjectEvent, STREAM_PROTOCOL, order_build,
+    BUILDS_PATH, BuildOrder, BuildSummary, DockerLogins, EarlyAnswers, LocalBuild, LocalProject,
+    Mentions, ProjectEvent, STREAM_PROTOCOL, order_build,
 };
 use pontoon_dockerfile::{DOCKERFILE_BYTES_MAX, MAIN_CONTEXT};
 use pontoon_http::BoxedStream;
@@ -146,6 +146,7 @@ async fn order(stream: BoxedStream, build: LocalBuild) -> anyhow::Result<BuildSu
 pub(super) async fn order_project(
     stream: BoxedStream,
     order: &Value,
+    answers: Option<EarlyAnswers>,
     project: &mut LocalProject,
 ) -> anyhow::Result<Value> {
     let mut progress = BuildProgress::start();
@@ -154,7 +155,8 @@ pub(super) async fn order_project(
         ProjectEvent::Build(event) => progress.show(&event),
         ProjectEvent::Hashing { path, done, total } => progress.show_hashing(&path, done, total),
     };
-    let result = pontoon_build_wire::order_project(stream, order, project, &mut report).await;
+    let result =
+        pontoon_build_wire::order_project(stream, order, answers, project, &mut report).await;
     result.map_err(anyhow::Error::msg)
 }
 
@@ -189,5 +191,5 @@ async fn connect_to_manager(
 ) -> anyhow::Result<BoxedStream> {
     cluster.announce();
     let path = format!("{BUILDS_PATH}/{stack}?namespace={namespace}");
-    cluster.upgrade(&path, STREAM_PROTOCOL).await
+    Ok(cluster.upgrade(&path, STREAM_PROTOCOL).await?.0)
 }

@@ -68,7 +68,7 @@ async fn stacks(client: &DaemonClient, choice: &StackChoice) -> anyhow::Result<V
 }
 
 async fn outline(client: &DaemonClient, stack: &StackName) -> anyhow::Result<Vec<ServiceOutline>> {
-    SharedFiles::none(client).order(stack, &OutlineOrder {}).await
+    SharedFiles::none(client).ask(stack, &OutlineOrder {}).await
 }
 
 async fn services(client: &DaemonClient, choice: &StackChoice) -> anyhow::Result<Vec<String>> {

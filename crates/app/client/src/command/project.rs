@@ -4,7 +4,11 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
-use pontoon_build_wire::{LocalProject, PROJECT_PROTOCOL, ProjectScope};
+use http::Method;
+use pontoon_build_wire::{
+    AnsweredOrder, EARLY_ANSWERS_HEADER, EarlyAnswers, LocalProject, PLAIN_ORDER_TYPE,
+    PROJECT_PROTOCOL, ProjectScope,
+};
 use pontoon_http::percent::encode;
 use pontoon_model::stack::StackName;
 use pontoon_stack_types::requests::{NameOrder, PROJECTS_PATH, ProjectChoice, ProjectOrder};
@@ -12,6 +16,7 @@ use serde_json::Value;
 
 use super::build;
 use crate::client::{DaemonClient, is_not_found, suggest_namespace};
+use crate::output;
 
 fn explain(namespace: &str, error: anyhow::Error) -> anyhow::Error {
     if is_not_found(&error) {
@@ -41,11 +46,14 @@ pub(super) async fn list(
 pub(super) struct SharedFiles<'c> {
     cluster: &'c DaemonClient,
     pub local: LocalProject,
+    /// The directory whose default files the cluster has already got for the stack's name. Only
+    /// those go with later orders, whose stored settings may choose other files.
+    sent_directory: Option<String>,
 }
 
 impl<'c> SharedFiles<'c> {
     pub(super) fn new(cluster: &'c DaemonClient, scope: ProjectScope) -> Self {
-        let mut files = Self { cluster, local: LocalProject::new(scope) };
+        let mut files = Self { cluster, local: LocalProject::new(scope), sent_directory: None };
         files.check_context(true);
         files
     }
@@ -94,11 +102,41 @@ impl<'c> SharedFiles<'c> {
         order: &O,
     ) -> anyhow::Result<O::Result> {
         let stream = self.cluster.upgrade(&path(O::KIND, stack), PROJECT_PROTOCOL).await;
-        let stream = stream.map_err(|error| explain(&stack.namespace, error))?;
+        let (stream, headers) = stream.map_err(|error| explain(&stack.namespace, error))?;
 
+        // A local daemon must ask for each file, because its questions decide what root's later
+        // orders may read.
+        let is_early = self.cluster.is_remote() && headers.contains_key(EARLY_ANSWERS_HEADER);
+        let answers = is_early.then(|| self.early_answers());
         let order = serde_json::to_value(order)?;
-        let result = build::order_project(stream, &order, &mut self.local).await?;
+        let result = build::order_project(stream, &order, answers, &mut self.local).await?;
         serde_json::from_value(result).context("read the manager's result")
+    }
+
+    /// Like [`Self::order`], for an order that only reads. It first tries a plain request.
+    pub(super) async fn ask<O: ProjectOrder>(
+        &mut self,
+        stack: &StackName,
+        order: &O,
+    ) -> anyhow::Result<O::Result> {
+        let answers = self.early_answers();
+        self.local.take_notes().iter().for_each(|note| output::note(note));
+        let body = AnsweredOrder { order: serde_json::to_value(order)?, answers };
+        let body = serde_json::to_value(body)?;
+        let path = path(O::KIND, stack);
+        let sent = self.cluster.call_with_type(Method::POST, &path, Some(&body), PLAIN_ORDER_TYPE);
+
+        // The manager may have questions, or only know streams. The stream also reports any error.
+        match sent.await.ok().and_then(|response| serde_json::from_value(response).ok()) {
+            Some(plain) => serde_json::from_value(self.local.accept_result(plain)?)
+                .context("read the manager's result"),
+            None => self.order(stack, order).await,
+        }
+    }
+
+    fn early_answers(&mut self) -> EarlyAnswers {
+        let directory = self.sent_directory.as_deref();
+        directory.map(|directory| self.local.early_answers(directory)).unwrap_or_default()
     }
 
     pub(super) async fn stack_name(
@@ -106,7 +144,12 @@ impl<'c> SharedFiles<'c> {
         namespace: &str,
         project: ProjectChoice,
     ) -> anyhow::Result<String> {
-        self.order(&StackName::new(namespace, ""), &NameOrder { project }).await
+        let stack = StackName::new(namespace, "");
+        if !project.files.is_empty() || !project.env_files.is_empty() {
+            return self.order(&stack, &NameOrder { project }).await;
+        }
+        self.sent_directory = Some(project.directory.clone());
+        self.ask(&stack, &NameOrder { project }).await
     }
 }
 

@@ -11,6 +11,7 @@ use futures::future::BoxFuture;
 use pontoon_http::BoxedStream;
 use serde_json::{Value, json};
 
+use super::early::{AnsweredOrder, EarlyAnswers};
 use super::local::LocalProject;
 use super::upload::ScannedFiles;
 use super::{
@@ -35,10 +36,12 @@ pub enum ProjectEvent {
     },
 }
 
-/// Sends a manager an order, and answers its questions until it has the result.
+/// Sends a manager an order, and answers its questions until it has the result. There must be no
+/// `answers` unless the manager has said that it accepts them.
 pub fn order_project<'a>(
     stream: BoxedStream,
     order: &'a Value,
+    answers: Option<EarlyAnswers>,
     project: &'a mut LocalProject,
     report: &'a mut (dyn FnMut(ProjectEvent) + Send),
 ) -> BoxFuture<'a, Result<Value, String>> {
@@ -51,7 +54,7 @@ pub fn order_project<'a>(
         digested: None,
     };
     Box::pin(async move {
-        let result = session.run(order).await;
+        let result = session.run(order, answers).await;
         session.project.warn_of_withheld_variables();
         session.show_notes();
         result.map_err(|error| error.to_string())
@@ -70,8 +73,14 @@ struct Session<'a> {
 }
 
 impl Session<'_> {
-    async fn run(&mut self, order: &Value) -> io::Result<Value> {
-        let order = encode_json(&ToManager::Order(order))?;
+    async fn run(&mut self, order: &Value, answers: Option<EarlyAnswers>) -> io::Result<Value> {
+        let order = encode_json(&match answers {
+            Some(answers) => {
+                ToManager::AnsweredOrder(AnsweredOrder { order: order.clone(), answers })
+            }
+            None => ToManager::Order(order),
+        })?;
+        self.show_notes();
         self.connection.send(order).await;
 
         let (mut questions, mut bytes) = (0, 0);
@@ -93,10 +102,7 @@ impl Session<'_> {
                 return Err(error);
             }
 
-            let frame = encode_json(&match answer {
-                Ok(value) => ToManager::Answer(value),
-                Err(error) => ToManager::Refusal(error.into()),
-            })?;
+            let frame = encode_json(&ToManager::answer(answer))?;
             questions += 1;
             bytes += frame.len();
             if questions > QUESTIONS_MAX || bytes > ANSWER_BYTES_MAX {

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use base64::Engine;
@@ -20,6 +20,7 @@ use tokio::sync::{Mutex, mpsc};
 use tokio::time::{Instant, timeout};
 use tokio_util::task::AbortOnDropHandle;
 
+use super::early::{AnsweredOrder, EarlyAnswers, PlainResult};
 use super::relay::relay;
 use super::{
     ANSWER_BYTES_MAX, BuildFiles, DATA_FRAME, FromManager, QUESTIONS_MAX, Question, TOO_MUCH,
@@ -56,14 +57,26 @@ struct Shared {
     outgoing: mpsc::Sender<Bytes>,
     notes: mpsc::Sender<String>,
     files: parking_lot::Mutex<Files>,
+    /// The variables that came with the order.
+    variables: BTreeMap<String, Option<String>>,
+    /// Only for a client without a stream: the `x-context` that it gets with the result.
+    unconfirmed_context: Option<OnceLock<String>>,
     state: Mutex<State>,
     _writer: AbortOnDropHandle<io::Result<()>>,
 }
 
-#[derive(Default)]
 struct Files {
     answers: BTreeMap<Question, Bytes>,
     missing: BTreeSet<Question>,
+}
+
+impl Files {
+    fn new(early: Vec<(Value, Value)>) -> Self {
+        let known = early.into_iter().filter_map(|(question, answer)| {
+            Some((serde_json::from_value(question).ok()?, Bytes::from(answer.to_string())))
+        });
+        Self { answers: known.collect(), missing: BTreeSet::new() }
+    }
 }
 
 struct State {
@@ -90,12 +103,35 @@ impl ProjectClient {
     /// # Errors
     /// If the client sends none.
     pub async fn accept(stream: BoxedStream) -> io::Result<(Self, Value)> {
-        let (sink, mut incoming) = framed(stream).split();
-        let frame = timeout(ANSWER_TIMEOUT, incoming.next()).await?.ok_or_else(disconnected)??;
-        let ToManager::Order(order) = serde_json::from_slice(&frame)? else {
-            return Err(unexpected());
+        let mut frames = framed(stream);
+        let frame = timeout(ANSWER_TIMEOUT, frames.next()).await?.ok_or_else(disconnected)??;
+        let (order, answers) = match serde_json::from_slice(&frame)? {
+            ToManager::Order(order) => (order, EarlyAnswers::default()),
+            ToManager::AnsweredOrder(AnsweredOrder { order, answers }) => (order, answers),
+            ToManager::Answer(_) | ToManager::Refusal(_) => return Err(unexpected()),
         };
+        Ok((Self::new(frames, answers, None), order))
+    }
 
+    /// The client of a plain request. Any question beyond its `answers` fails, and it gets no notes.
+    #[must_use]
+    pub fn absent(answers: EarlyAnswers) -> Self {
+        Self::new(framed(Box::new(tokio::io::empty())), answers, Some(OnceLock::new()))
+    }
+
+    /// The response for an [absent](Self::absent) client.
+    #[must_use]
+    pub fn plain_result(&self, result: Value) -> PlainResult {
+        let context = self.0.unconfirmed_context.as_ref().and_then(OnceLock::get).cloned();
+        PlainResult { result, context }
+    }
+
+    fn new(
+        frames: Frames,
+        answers: EarlyAnswers,
+        unconfirmed_context: Option<OnceLock<String>>,
+    ) -> Self {
+        let (sink, incoming) = frames.split();
         let (outgoing, queued) = mpsc::channel(QUEUE);
         let (notes, queued_notes) = mpsc::channel(NOTES_MAX);
         let state =
@@ -103,11 +139,13 @@ impl ProjectClient {
         let shared = Shared {
             outgoing,
             notes,
-            files: parking_lot::Mutex::default(),
+            files: parking_lot::Mutex::new(Files::new(answers.files)),
+            variables: answers.variables,
+            unconfirmed_context,
             state: Mutex::new(state),
             _writer: AbortOnDropHandle::new(tokio::spawn(write(sink, queued_notes, queued))),
         };
-        Ok((Self(Arc::new(shared)), order))
+        Self(Arc::new(shared))
     }
 
     /// Whether a read has lacked its answer.
@@ -200,7 +238,8 @@ impl ProjectClient {
         tokio::task::spawn_blocking(parse).await?
     }
 
-    /// The digest of that manifest. Clients of 0.6.0 refuse with [`ErrorKind::Unsupported`].
+    /// The digest of that manifest. A client that doesn't know this question refuses it with
+    /// [`ErrorKind::Unsupported`].
     pub async fn digest(&self, path: &Path, skipped: Vec<String>) -> io::Result<String> {
         let question = Question::Digest { path: wire_path(path), skipped };
         self.receive(&question, 0, mpsc::channel(1).0).await
@@ -253,6 +292,11 @@ impl ProjectClient {
 
     /// Those of these variables that the client's shell sets, and a file read so far refers to.
     pub async fn variables(&self, names: BTreeSet<String>) -> io::Result<BTreeMap<String, String>> {
+        let early = &self.0.variables;
+        if names.iter().all(|name| early.contains_key(name)) {
+            let with_value = |name: String| early[&name].clone().map(|value| (name, value));
+            return Ok(names.into_iter().filter_map(with_value).collect());
+        }
         parse_answer(&self.fetch(&[Question::Variables { names }]).await?.concat())
     }
 
@@ -261,6 +305,9 @@ impl ProjectClient {
     /// # Errors
     /// If the client ends the order.
     pub async fn confirm_context(&self, name: String) -> io::Result<()> {
+        if let Some(unconfirmed) = &self.0.unconfirmed_context {
+            return unconfirmed.set(name).map_err(|_| disconnected());
+        }
         parse_answer(&self.fetch(&[Question::Context { name }]).await?.concat())
     }
 
@@ -414,7 +461,7 @@ fn parse_answer<T: DeserializeOwned>(frame: &[u8]) -> io::Result<T> {
     match serde_json::from_slice(frame) {
         Ok(ToManager::Answer(value)) => Ok(value),
         Ok(ToManager::Refusal(refusal)) => Err(refusal.into()),
-        Ok(ToManager::Order(_)) | Err(_) => Err(unexpected()),
+        Ok(ToManager::Order(_) | ToManager::AnsweredOrder(_)) | Err(_) => Err(unexpected()),
     }
 }
 

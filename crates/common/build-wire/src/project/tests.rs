@@ -48,7 +48,7 @@ async fn run(manager: impl AsyncFnOnce(BoxedStream, PathBuf)) -> (Result<Value, 
         ProjectEvent::Build(event) => shown += &BuildLines::default().log_text(&event),
         ProjectEvent::Hashing { .. } => {}
     };
-    let ordering = order_project(Box::new(ours), &order, &mut project, &mut report);
+    let ordering = order_project(Box::new(ours), &order, None, &mut project, &mut report);
     let (result, ()) = tokio::join!(ordering, manager(Box::new(theirs), root.into()));
     (result, shown)
 }

@@ -94,6 +94,6 @@ impl ChosenStack {
     }
 
     pub(super) async fn services(&self) -> anyhow::Result<Vec<ServiceOutline>> {
-        SharedFiles::none(&self.cluster).order(&self.client().id(), &OutlineOrder {}).await
+        SharedFiles::none(&self.cluster).ask(&self.client().id(), &OutlineOrder {}).await
     }
 }

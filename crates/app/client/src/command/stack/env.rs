@@ -168,7 +168,7 @@ async fn note_unused(
 ) -> anyhow::Result<()> {
     let order =
         UnusedVariablesOrder { version: stack.version().json(), names: names.cloned().collect() };
-    let unused = SharedFiles::none(client.cluster).order(&client.id(), &order).await?;
+    let unused = SharedFiles::none(client.cluster).ask(&client.id(), &order).await?;
 
     for name in order.names.iter().filter(|name| unused.contains(name)) {
         output::note(&format!(

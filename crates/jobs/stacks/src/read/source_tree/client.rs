@@ -164,9 +164,38 @@ mod tests {
         };
 
         let (mut project, mut report) = (LocalProject::new(scope), drop);
-        let ordering = order_project(Box::new(ours), &Value::Null, &mut project, &mut report);
+        let ordering = order_project(Box::new(ours), &Value::Null, None, &mut project, &mut report);
         let (version, ()) = tokio::join!(ordering, manager);
         (version, loads.load(Ordering::Relaxed))
+    }
+
+    #[tokio::test]
+    async fn the_early_answers_are_enough_for_the_name_of_a_usual_project() {
+        let compose = "name: ${PONTOON_TEST_UNSET:-named}\nservices: {web: {image: a}}";
+        for (file, expected) in [
+            (("compose.yaml", compose), "named"),
+            (("docker-compose.yml", "services: {}"), "shop"),
+            (("Dockerfile", "FROM a"), "shop"),
+            (("package.json", "{}"), "shop"),
+        ] {
+            let top = tempfile::tempdir().unwrap();
+            let directory = top.path().join("shop");
+            std::fs::create_dir(&directory).unwrap();
+            for (name, text) in [file, (".env", "A=1")] {
+                std::fs::write(directory.join(name), text).unwrap();
+            }
+            let mut scope = ProjectScope::default();
+            let directory = scope.allow_project(&directory).unwrap();
+
+            let client = ProjectClient::absent(LocalProject::new(scope).early_answers(&directory));
+            let tree = SourceTree::Client(Arc::new(ClientTree::open(client).await.unwrap()));
+            let options = ProjectOptions { directory: directory.into(), ..Default::default() };
+            let name = tree.load(&options, |options, tree| {
+                drop(pontoon_compose::pinned_context(options, tree, &StackVersion::default()));
+                pontoon_compose::kept_name(options, tree).map_err(|why| why.to_string())
+            });
+            assert_eq!(name.await.as_deref(), Ok(expected), "{}", file.0);
+        }
     }
 
     #[tokio::test]

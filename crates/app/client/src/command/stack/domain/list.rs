@@ -91,7 +91,7 @@ async fn of_stack(cluster: &DaemonClient, id: &StackName) -> anyhow::Result<Vec<
     let (stack, history, services, hosts) = tokio::join!(
         client.get(),
         client.history(),
-        files.order(id, &OutlineOrder {}),
+        files.ask(id, &OutlineOrder {}),
         hosts(cluster, Some(&id.namespace)),
     );
     // A missing stack explains the other errors.
