@@ -101,13 +101,13 @@ async fn send_events(
     let path = path.ok_or_else(|| format!("the audit log isn't written to a file; {ADVICE}"))?;
     let name = path.display().to_string();
     let failed = |error: std::io::Error| format!("read {name}: {error}");
-    let opened = tokio::task::spawn_blocking(move || LogReader::open(&path)).await;
+    let opened = pontoon_blocking::spawn(move || LogReader::open(&path)).await;
     let opened = opened.map_err(|error| failed(error.into()))?.map_err(failed)?;
     let mut reader = opened.ok_or_else(|| format!("{name} does not exist; {ADVICE}"))?;
 
     let mut is_current = false;
     loop {
-        let read = tokio::task::spawn_blocking(move || (reader.read(), reader)).await;
+        let read = pontoon_blocking::spawn(move || (reader.read(), reader)).await;
         let batch;
         (batch, reader) = read.map_err(|error| failed(error.into()))?;
         let batch = batch.map_err(failed)?;

@@ -59,7 +59,7 @@ pub(crate) async fn snapshot(
 
 /// Verifies a snapshot's checksums, and describes it.
 async fn inspect(path: PathBuf) -> Result<HeaderValue, RpcError> {
-    let info = tokio::task::spawn_blocking(move || pontoon_backup::inspect(&path)).await;
+    let info = pontoon_blocking::spawn(move || pontoon_backup::inspect(&path)).await;
     let info = info.map_err(|e| RpcError::internal(&e))??;
     let info: SnapshotInfo = serde_json::from_value(info).map_err(|e| RpcError::internal(&e))?;
     HeaderValue::try_from(serde_json::json!(info).to_string()).map_err(|e| RpcError::internal(&e))

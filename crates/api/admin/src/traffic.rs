@@ -25,7 +25,6 @@ use pontoon_stack_types::Stack;
 use pontoon_traffic::owners::ingresses_of;
 use pontoon_traffic::report::ClusterStats;
 use pontoon_traffic::requests::{self, RequestQuery};
-use tokio::task::spawn_blocking;
 
 use crate::caller::Caller;
 use crate::daemon::Daemon;
@@ -138,7 +137,8 @@ pub(crate) async fn whole_log_for_root(
     let config = daemon.config();
     let directory = ProxyPaths::new(&config.data_dir, &config.run_dir).logs;
     let query = whole_log_filters(query)?;
-    let search = spawn_blocking(move || requests::search_directory(&directory, &node, &query));
+    let search =
+        pontoon_blocking::spawn(move || requests::search_directory(&directory, &node, &query));
     let result = search.await.map_err(|error| RpcError::internal(&error))?;
     result.map_err(|error| RpcError::internal(&error))
 }

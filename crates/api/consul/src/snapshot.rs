@@ -126,6 +126,6 @@ pub(crate) async fn restore(
 async fn run_blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, ApiError> + Send + 'static,
 ) -> Result<T, ApiError> {
-    let result = tokio::task::spawn_blocking(work).await;
+    let result = pontoon_blocking::spawn(work).await;
     result.unwrap_or_else(|error| Err(ApiError::Failed(format!("the snapshot: {error}"))))
 }

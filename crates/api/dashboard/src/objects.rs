@@ -80,7 +80,7 @@ impl Endpoint for Converter {
             // The turn lasts as long as the work, also if the client has left.
             let turn = self.turns.clone().acquire_owned().await;
             let registry = self.objects.kinds().registry();
-            let converting = tokio::task::spawn_blocking(move || {
+            let converting = pontoon_blocking::spawn(move || {
                 let _turn = turn;
                 convert(&registry, request.body()).map(|converted| json!(converted).to_string())
             });

@@ -116,7 +116,7 @@ impl Endpoint for StackForms {
 
             // The turn lasts as long as the work, also if the client has left.
             let turn = self.turns.clone().acquire_owned().await;
-            let work = tokio::task::spawn_blocking(move || {
+            let work = pontoon_blocking::spawn(move || {
                 let _turn = turn;
                 match (request.method(), request.uri().path()) {
                     (&Method::POST, CHECK) => check(&namespace, request.body()),

@@ -82,7 +82,7 @@ async fn with_volumes<T: Send + 'static>(
     work: impl FnOnce(&NamedVolumes) -> std::io::Result<T> + Send + 'static,
 ) -> DockerResult<T> {
     let volumes = NamedVolumes::new(&server.engine.data_dir());
-    let worked = tokio::task::spawn_blocking(move || work(&volumes)).await;
+    let worked = pontoon_blocking::spawn(move || work(&volumes)).await;
     worked.map_err(DockerError::internal)?.map_err(DockerError::internal)
 }
 

@@ -134,7 +134,7 @@ impl Daemon {
     pub async fn wait_until_stopped(self) -> Result<(), DaemonStartError> {
         self.lifecycle.wait_and_stop().await;
         self.tasks.wait().await;
-        tokio::task::spawn_blocking(pontoon_audit::flush).await.ok();
+        pontoon_blocking::spawn(pontoon_audit::flush).await.ok();
         let config = &self.lifecycle.config;
         for socket in [config.docker_socket(), config.socket()] {
             match fs::remove_file(&socket) {

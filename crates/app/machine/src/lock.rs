@@ -17,7 +17,7 @@ impl FileLock {
     /// process.
     pub(crate) async fn acquire(path: &Path) -> io::Result<Self> {
         let path = path.to_owned();
-        let lock = tokio::task::spawn_blocking(move || Self::acquire_blocking(path)).await;
+        let lock = pontoon_blocking::spawn(move || Self::acquire_blocking(path)).await;
         lock.unwrap_or_else(|error| Err(io::Error::other(error)))
     }
 

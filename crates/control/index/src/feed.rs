@@ -215,7 +215,7 @@ async fn round(
     output: Output<'_>,
 ) -> Option<Box<Index>> {
     let start = Instant::now();
-    let work = tokio::task::spawn_blocking(move || {
+    let work = pontoon_blocking::spawn(move || {
         if is_first {
             index.restart(&inbox.changes);
         }

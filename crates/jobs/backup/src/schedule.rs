@@ -143,7 +143,7 @@ impl SnapshotSchedule {
             let mut surplus = schedule.list(now).into_iter().rev().skip(retention);
             surplus.try_for_each(|(_, file)| fs::remove_file(file))
         };
-        tokio::task::spawn_blocking(publish).await?
+        pontoon_blocking::spawn(publish).await?
     }
 }
 
@@ -160,7 +160,7 @@ pub(crate) async fn save(store: &Store, path: &Path) -> io::Result<()> {
     file.flush().await?;
     file.sync_all().await?;
     let path = path.to_owned();
-    let inspected = tokio::task::spawn_blocking(move || super::inspect(&path)).await?;
+    let inspected = pontoon_blocking::spawn(move || super::inspect(&path)).await?;
     inspected.map(drop).map_err(|error| io::Error::other(error.message))
 }
 

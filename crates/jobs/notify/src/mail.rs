@@ -130,7 +130,7 @@ fn describe(error: &Error) -> String {
 async fn security(channel: &Channel) -> Result<(Tls, u16), String> {
     let (host, ca) = (channel.host().to_owned(), channel.ca.clone());
     // It reads the machine's roots.
-    let parameters = tokio::task::spawn_blocking(move || {
+    let parameters = pontoon_blocking::spawn(move || {
         let own = (!ca.is_empty()).then(|| Certificate::from_pem(ca.as_bytes())).transpose()?;
         own.into_iter()
             .fold(TlsParameters::builder(host), |all, one| all.add_root_certificate(one))

@@ -77,7 +77,7 @@ pub(crate) async fn program_at(
 /// A listener's port with its program.
 async fn conflict(listener: &Listener) -> PortConflict {
     let Listener { address, protocol, port, inode, .. } = *listener;
-    let owner = tokio::task::spawn_blocking(move || socket_owner(Path::new("/proc"), inode));
+    let owner = pontoon_blocking::spawn(move || socket_owner(Path::new("/proc"), inode));
     let owner = owner.await.ok().flatten();
     let holder = owner.unwrap_or_else(|| "another program of this host".to_owned());
     PortConflict { port, protocol, address, holder }

@@ -57,7 +57,7 @@ impl ProgramPorts {
             pontoon_files::write_private(&file, &serde_json::to_vec(&ports)?)?;
             Ok(ports)
         };
-        let written = tokio::task::spawn_blocking(write).await.map_err(io::Error::from);
+        let written = pontoon_blocking::spawn(write).await.map_err(io::Error::from);
         match written.and_then(|written| written) {
             Ok(ports) => self.stored = ports,
             Err(error) => warn!(%error, "cannot store the ports of the host's programs"),

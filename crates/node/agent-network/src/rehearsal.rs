@@ -93,7 +93,7 @@ impl RehearsalReconciler {
         if is_new {
             let (file, text) = (self.file.clone(), rehearsal.to_string());
             let save = move || pontoon_files::write_private(&file, text.as_bytes());
-            tokio::task::spawn_blocking(save).await??;
+            pontoon_blocking::spawn(save).await??;
         }
         Ok(())
     }

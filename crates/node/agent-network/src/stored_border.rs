@@ -25,7 +25,7 @@ pub(crate) async fn save(config: &NetworkConfig, border: Option<DirectBorder>) {
             None => Ok(()),
         }
     };
-    if let Ok(Err(error)) = tokio::task::spawn_blocking(write).await {
+    if let Ok(Err(error)) = pontoon_blocking::spawn(write).await {
         warn!(%error, "cannot store the peers of the direct routes");
     }
 }

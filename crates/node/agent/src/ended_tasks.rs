@@ -149,7 +149,7 @@ impl EndedTasks {
                 }
                 gone_since
             };
-            gone_since = tokio::task::spawn_blocking(work).await.unwrap_or_default();
+            gone_since = pontoon_blocking::spawn(work).await.unwrap_or_default();
         }
     }
 

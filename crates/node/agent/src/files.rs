@@ -138,7 +138,7 @@ impl ContainerFiles {
         self,
         work: impl FnOnce(BorrowedFd<'_>) -> io::Result<T> + Send + 'static,
     ) -> io::Result<T> {
-        tokio::task::spawn_blocking(move || self.with_root(work)).await.map_err(io::Error::other)?
+        pontoon_blocking::spawn(move || self.with_root(work)).await.map_err(io::Error::other)?
     }
 
     fn with_root<T: Send>(
@@ -158,7 +158,7 @@ impl ContainerFiles {
     ) -> io::Result<(FileStat, FileArchive)> {
         let (chunks, receiver) = mpsc::channel(CHUNKS_WAITING);
         let (described, stat) = oneshot::channel();
-        let packing = tokio::task::spawn_blocking(move || {
+        let packing = pontoon_blocking::spawn(move || {
             let errors = chunks.clone();
             let mut has_begun = false;
             let mut sender = Some((described, chunks));

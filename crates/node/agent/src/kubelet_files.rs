@@ -19,7 +19,6 @@ use pontoon_model::pod_state::PodExt;
 use pontoon_mounts::kubelet_volumes::{self, ShownPod};
 use pontoon_mounts::{HOST_LOGS, KubeletLogs, LoggedPod};
 use tokio::sync::{Notify, watch};
-use tokio::task::spawn_blocking;
 use tracing::warn;
 
 use crate::config::AgentConfig;
@@ -102,7 +101,7 @@ impl KubeletFiles {
         }
 
         let starting = NodePod { pod: pod.clone(), sandbox: Some(sandbox) };
-        let updated = spawn_blocking(move || self.update(Some(starting))).await?;
+        let updated = pontoon_blocking::spawn(move || self.update(Some(starting))).await?;
         result.and(updated.map(drop))
     }
 
@@ -120,7 +119,7 @@ impl KubeletFiles {
 
             if has_files || is_wanted {
                 let files = self.clone();
-                let updated = spawn_blocking(move || files.update(None)).await;
+                let updated = pontoon_blocking::spawn(move || files.update(None)).await;
                 let updated = updated.unwrap_or_else(|error| Err(error.into()));
                 if let Some(error) = updated.as_ref().err().filter(|_| !has_failed) {
                     warn!(%error, "cannot show the logs or volumes of pods at the kubelet's paths");

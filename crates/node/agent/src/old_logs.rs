@@ -116,7 +116,7 @@ impl Agent {
 
             let (agent, began) = (self.clone(), Timestamp::now());
             let work = move || agent.update_archive(since, limits, is_due);
-            if let Ok(Err(error)) = tokio::task::spawn_blocking(work).await {
+            if let Ok(Err(error)) = pontoon_blocking::spawn(work).await {
                 warn!(%error, "cannot keep the old logs");
             }
             // The kernel dates files by a coarser clock.
@@ -156,7 +156,7 @@ impl Agent {
         let trim = move || {
             archive.trim(ArchiveLimits { bytes, age: SignedDuration::MAX }, Timestamp::now())
         };
-        if let Ok(Err(error)) = tokio::task::spawn_blocking(trim).await {
+        if let Ok(Err(error)) = pontoon_blocking::spawn(trim).await {
             warn!(%error, "cannot remove old logs");
         }
     }

@@ -85,7 +85,7 @@ pub async fn write_changes(
         if all.complete || (is_last && all.remembered) {
             let content = CacheContent { assignments: all, records: newest };
             let write = move || (writer.write(content, is_last), writer);
-            let Ok(written) = tokio::task::spawn_blocking(write).await else { return };
+            let Ok(written) = pontoon_blocking::spawn(write).await else { return };
             (bytes, writer) = written;
         }
         if is_last {

@@ -79,5 +79,5 @@ pub(crate) fn blocking<T: Send + 'static>(
 ) -> BoxFuture<'static, BuildResult<T>> {
     // Boxed, so that tokio's task code is compiled once for each type of result.
     let work: Box<dyn FnOnce() -> BuildResult<T> + Send> = Box::new(work);
-    tokio::task::spawn_blocking(work).map(|result| result.map_err(BuildError::new)?).boxed()
+    pontoon_blocking::spawn(work).map(|result| result.map_err(BuildError::new)?).boxed()
 }

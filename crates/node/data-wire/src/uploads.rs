@@ -50,6 +50,6 @@ pub async fn read_large<T: serde::de::DeserializeOwned + Send + 'static>(
 ) -> Result<T, RpcError> {
     let bytes = read_body_within(body, 3 * Manifest::BYTES_MAX, COMPARE_TIMEOUT).await;
     let bytes = bytes.map_err(|error| RpcError::internal(&error))?;
-    let parsed = tokio::task::spawn_blocking(move || serde_json::from_slice(&bytes)).await;
+    let parsed = pontoon_blocking::spawn(move || serde_json::from_slice(&bytes)).await;
     parsed.map_err(|error| RpcError::internal(&error))?.map_err(|error| RpcError::internal(&error))
 }

@@ -278,7 +278,7 @@ impl DeviceManager {
 
             let records = self.0.records.clone();
             let write = move || records.write_resources(&capacities).map(|()| capacities);
-            match tokio::task::spawn_blocking(write).await.unwrap_or_else(|e| Err(e.into())) {
+            match pontoon_blocking::spawn(write).await.unwrap_or_else(|e| Err(e.into())) {
                 Ok(written) => saved = written,
                 Err(error) => {
                     warn!(%error, "cannot record the resources of device plugins");

@@ -152,7 +152,7 @@ pub async fn run(images: Images, cluster: String, source: ListSource, image_dir:
 async fn save_list(cluster: &str, received: &SharedImagesUpdate, image_dir: &Path) -> bool {
     let Some(shared) = received else { return true };
     let (cache, image_dir) = (SharedImagesCache::new(cluster, shared), image_dir.to_owned());
-    let saved = tokio::task::spawn_blocking(move || cache.save(&image_dir)).await;
+    let saved = pontoon_blocking::spawn(move || cache.save(&image_dir)).await;
     let saved = saved.unwrap_or_else(|error| Err(std::io::Error::other(error)));
     if let Err(error) = &saved {
         tracing::warn!(%error, "cannot save the list of loaded images");

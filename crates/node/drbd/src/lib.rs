@@ -25,5 +25,5 @@ pub use replicas::Replicas;
 async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> std::io::Result<T> + Send + 'static,
 ) -> std::io::Result<T> {
-    tokio::task::spawn_blocking(work).await?
+    pontoon_blocking::spawn(work).await?
 }

@@ -19,7 +19,7 @@ use pontoon_model::names::ANNOTATION_RECORDS_VOLUMES;
 use pontoon_mounts::NamedVolumes;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
-use tokio::task::{JoinSet, spawn_blocking};
+use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::containers::volumes_of;
@@ -171,7 +171,8 @@ impl Recorder {
             now: Timestamp::now(),
         };
         let (engine, agent) = (self.engine.clone(), self.agent.clone());
-        let surveyed = spawn_blocking(move || survey.run(&|name| is_used(&engine, &agent, name)));
+        let surveyed =
+            pontoon_blocking::spawn(move || survey.run(&|name| is_used(&engine, &agent, name)));
         let mut findings: Findings = match surveyed.await.map_err(io::Error::other).flatten() {
             Ok(findings) => findings,
             Err(error) => {
@@ -271,7 +272,7 @@ impl Recorder {
             record_volume_event(&engine, "destroy", &name);
             Ok(())
         };
-        spawn_blocking(leave).await.map_err(io::Error::other)?
+        pontoon_blocking::spawn(leave).await.map_err(io::Error::other)?
     }
 }
 

@@ -437,7 +437,7 @@ impl ImageStore {
         let state = self.state.clone();
         // Boxed, so that tokio's task code is compiled once for each type of result.
         let work: Box<dyn FnOnce() -> Result<T> + Send> = Box::new(move || work(&state));
-        match tokio::task::spawn_blocking(work).await {
+        match pontoon_blocking::spawn(work).await {
             Ok(result) => result,
             Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
             Err(_) => Err(ImageError::Interrupted),

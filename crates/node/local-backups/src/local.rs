@@ -93,7 +93,7 @@ impl LocalBackups {
             "clean-cache" => self.clean_cache(request.into_body()).await,
             "remove-cache" => {
                 let data_dir = self.data_dir.clone();
-                let removed = tokio::task::spawn_blocking(move || staging::remove_cache(&data_dir));
+                let removed = pontoon_blocking::spawn(move || staging::remove_cache(&data_dir));
                 Ok(json(&removed.await.is_ok()))
             }
             _ => Err(RpcError::not_found(format!("request {path:?} not found"))),
@@ -105,7 +105,7 @@ impl LocalBackups {
     async fn clean_cache(&self, body: Incoming) -> Result<Response<Body>, RpcError> {
         let existing: BTreeSet<String> = read_json(body).await?;
         let cache = staging::cache_in(&self.data_dir);
-        let cleaned = tokio::task::spawn_blocking(move || clean_cache(&cache, &existing));
+        let cleaned = pontoon_blocking::spawn(move || clean_cache(&cache, &existing));
         Ok(json(&cleaned.await.is_ok()))
     }
 
@@ -228,7 +228,7 @@ impl LocalBackups {
         work: impl FnOnce(&Self) -> io::Result<T> + Send + 'static,
     ) -> Result<T, JobError> {
         let backups = Arc::clone(self);
-        let result = tokio::task::spawn_blocking(move || work(&backups)).await;
+        let result = pontoon_blocking::spawn(move || work(&backups)).await;
         result.map_err(io::Error::other).flatten().map_err(|error| JobError::local(action, &error))
     }
 }

@@ -178,7 +178,7 @@ async fn block<T: Send + 'static>(
     action: &str,
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> Result<T, JobError> {
-    let result = tokio::task::spawn_blocking(work).await;
+    let result = pontoon_blocking::spawn(work).await;
     result.map_err(io::Error::other).flatten().map_err(|error| JobError::local(action, &error))
 }
 

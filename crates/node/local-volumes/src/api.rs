@@ -115,7 +115,7 @@ impl LocalVolumes {
         work: impl FnOnce(&Self) -> io::Result<T> + Send + 'static,
     ) -> Result<T, RpcError> {
         let volumes = Arc::clone(self);
-        let result = tokio::task::spawn_blocking(move || work(&volumes)).await;
+        let result = pontoon_blocking::spawn(move || work(&volumes)).await;
         let result = result.map_err(|e| RpcError::internal(&e))?;
         result.map_err(|error| self.explain(&error))
     }
@@ -158,7 +158,7 @@ impl LocalVolumes {
         let busy = self.begin(&request.claim, request.incoming)?;
         let (volumes, progress) = (Arc::clone(self), Arc::<TransferProgress>::default());
         let (runtime, counters) = (Handle::current(), Arc::clone(&progress));
-        let mut work = tokio::task::spawn_blocking(move || {
+        let mut work = pontoon_blocking::spawn(move || {
             let _busy = busy;
             let copied = volumes.transfer(&request, &counters, runtime);
             copied.map_err(|error| volumes.explain(&error))
@@ -282,7 +282,7 @@ impl LocalVolumes {
                     return Err(RpcError::bad_request("the range is too large"));
                 }
                 let work = move || encode(&source.digests(&range)?);
-                let digests = tokio::task::spawn_blocking(work).await;
+                let digests = pontoon_blocking::spawn(work).await;
                 let digests = digests.map_err(|e| RpcError::internal(&e))?;
                 digests.map(|v| Response::new(full(v))).map_err(|e| self.explain(&e))
             }

@@ -154,7 +154,7 @@ impl LocalVolumes {
         loop {
             self.tickets.lock().retain(|_, ticket| ticket.used.elapsed() < TICKET_LIFETIME);
             let volumes = Arc::clone(&self);
-            let work = tokio::task::spawn_blocking(move || {
+            let work = pontoon_blocking::spawn(move || {
                 volumes.spool.remove_expired();
                 let directories = &volumes.directories;
                 directories.clean_up(|path| {

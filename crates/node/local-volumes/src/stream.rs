@@ -32,7 +32,7 @@ pub(crate) fn write_response(
     work: impl FnOnce(&mut dyn Write) -> io::Result<()> + Send + 'static,
 ) -> Response<Body> {
     let (sender, receiver) = mpsc::channel(CHUNKS_WAITING);
-    tokio::task::spawn_blocking(move || {
+    pontoon_blocking::spawn(move || {
         let (buffer, sent_at) = (Vec::new(), Instant::now());
         let mut writer = BodyWriter { sender: sender.clone(), buffer, sent_at };
         let work = AssertUnwindSafe(|| work(&mut writer).and_then(|()| writer.flush()));

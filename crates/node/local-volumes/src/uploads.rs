@@ -60,10 +60,10 @@ impl LocalVolumes {
         let name: UploadName = read_json(body).await?;
         let spool = self.spool.clone();
         if path == "release-upload" {
-            tokio::task::spawn_blocking(move || spool.remove(&name));
+            pontoon_blocking::spawn(move || spool.remove(&name));
             return Ok(json(&()));
         }
-        let opened = tokio::task::spawn_blocking(move || spool.open(&name)).await;
+        let opened = pontoon_blocking::spawn(move || spool.open(&name)).await;
         let opened = opened.map_err(|error| RpcError::internal(&error))?;
         let upload = opened.map_err(|error| RpcError::not_found(error.to_string()))?;
         Ok(write_response(move |writer| io::copy(&mut buffered(upload), writer).map(drop)))

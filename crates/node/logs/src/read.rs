@@ -99,7 +99,7 @@ impl LogFilter {
     ) -> io::Result<()> {
         // To find the tail, files may have to be decompressed.
         let (path, tail) = (source.path.clone(), options.tail);
-        let opened = tokio::task::spawn_blocking(move || open_files(&path, tail));
+        let opened = pontoon_blocking::spawn(move || open_files(&path, tail));
         let (files, offset_in_first) = opened.await??;
         let mut newest = None;
         for (index, stored) in files.into_iter().enumerate() {
@@ -263,7 +263,7 @@ async fn plain(file: File, log: &Path) -> io::Result<File> {
         return Ok(file);
     }
     let log = log.to_owned();
-    tokio::task::spawn_blocking(move || decompressed(file, &log)).await?
+    pontoon_blocking::spawn(move || decompressed(file, &log)).await?
 }
 
 /// Whether the log was rotated: the file at `path` is not the open one.

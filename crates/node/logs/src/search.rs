@@ -71,7 +71,7 @@ pub fn search(
     // No thread waits for a client that does not read.
     let chunks = stream::try_unfold(step, async |mut step| {
         let turn = READERS.acquire().await;
-        let work = tokio::task::spawn_blocking(move || {
+        let work = pontoon_blocking::spawn(move || {
             let _turn = turn;
             (step(), step)
         });

@@ -161,7 +161,7 @@ pub async fn find_new(volumes: Vec<(PathBuf, String)>) -> io::Result<Vec<NewVolu
         let found = volumes.iter().map(|(root, target)| NewVolume::find(root, target));
         found.filter_map(Result::transpose).collect()
     };
-    tokio::task::spawn_blocking(find).await.map_err(io::Error::other)?
+    pontoon_blocking::spawn(find).await.map_err(io::Error::other)?
 }
 
 /// Fills volumes from the root filesystem of a container that was created, but not started. The
@@ -181,7 +181,7 @@ pub async fn fill(volumes: Vec<NewVolume>, image: PathBuf) -> io::Result<()> {
         let image = openat(CWD, &image, flags, Mode::empty())?;
         volumes.iter().try_for_each(|volume| volume.fill(&image, &mut proceed))
     };
-    tokio::task::spawn_blocking(work).await.map_err(io::Error::other)?
+    pontoon_blocking::spawn(work).await.map_err(io::Error::other)?
 }
 
 /// Fills the new ones among the volumes of a container that does not run, each given by its path on
@@ -204,7 +204,7 @@ pub async fn fill_volumes(
         });
         filled.map_err(io::Error::other)?
     };
-    tokio::task::spawn_blocking(work).await.map_err(io::Error::other)?
+    pontoon_blocking::spawn(work).await.map_err(io::Error::other)?
 }
 
 /// The right to fill a volume, which one container has at a time.

@@ -4,8 +4,6 @@ use std::fs::{self, File};
 use std::io;
 use std::path::PathBuf;
 
-use tokio::task::spawn_blocking;
-
 use crate::fill::{fill, find_new};
 
 /// Where an ended container has left the files of a volume.
@@ -41,7 +39,7 @@ impl LeftFiles {
         if let Self::Directory(directory) = &self {
             let (from, to) = (directory.clone(), target.clone());
             // The kernel replaces only an empty directory.
-            if spawn_blocking(move || fs::rename(from, to)).await?.is_ok() {
+            if pontoon_blocking::spawn(move || fs::rename(from, to)).await?.is_ok() {
                 return sync(target).await;
             }
         }
@@ -51,7 +49,7 @@ impl LeftFiles {
 
 async fn sync(directory: PathBuf) -> io::Result<()> {
     let directory = File::open(directory)?;
-    Ok(spawn_blocking(move || rustix::fs::syncfs(directory)).await??)
+    Ok(pontoon_blocking::spawn(move || rustix::fs::syncfs(directory)).await??)
 }
 
 #[cfg(test)]

@@ -6,7 +6,6 @@ use std::{fs, io};
 
 use parking_lot::Mutex;
 use pontoon_plugins::KubeletDir;
-use tokio::task::spawn_blocking;
 
 use crate::dirs::PodDirs;
 use crate::driver::VolumeDriver;
@@ -106,7 +105,7 @@ impl VolumeManager {
     /// If a volume cannot be unpublished, and then nothing is deleted; or if the deletion fails.
     pub async fn remove_abandoned_pod(&self, dirs: PodDirs) -> io::Result<()> {
         let volumes = dirs.run.join("volumes");
-        for target in spawn_blocking(move || list(&volumes)).await?? {
+        for target in pontoon_blocking::spawn(move || list(&volumes)).await?? {
             self.unpublish(&target).await.map_err(|error| at(&target, &error))?;
         }
 
@@ -114,7 +113,7 @@ impl VolumeManager {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
             removed => removed.map_err(|error| at(directory, &error)),
         };
-        spawn_blocking(move || [dirs.run, dirs.data].iter().try_for_each(remove)).await?
+        pontoon_blocking::spawn(move || [dirs.run, dirs.data].iter().try_for_each(remove)).await?
     }
 
     /// Releases the staged volumes that no pod uses.

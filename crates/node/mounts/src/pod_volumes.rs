@@ -7,7 +7,6 @@ use std::sync::Arc;
 
 use pontoon_container::mount_image;
 use pontoon_model::docker::VolumeSettings;
-use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 use tracing::warn;
 
@@ -174,7 +173,7 @@ impl PodVolumes {
             VolumeSource::Docker(settings) => {
                 let named = self.manager.named.clone();
                 let open = move || docker::open(&named, &dirs, &name, &settings);
-                let (storage, target) = spawn_blocking(open).await??;
+                let (storage, target) = pontoon_blocking::spawn(open).await??;
                 return self.publish(&storage, &target).await;
             }
             VolumeSource::EmptyDir => Box::new(move || {
@@ -197,7 +196,7 @@ impl PodVolumes {
                 })
             }
         };
-        Ok((spawn_blocking(work).await??, None))
+        Ok((pontoon_blocking::spawn(work).await??, None))
     }
 
     async fn publish(&self, storage: &Storage, target: &Target) -> Result<VolumeWithDriver, Cause> {
@@ -218,7 +217,7 @@ impl PodVolumes {
 
         let only_if_needed = spec.trusts_root_group;
         let own = move || paths.iter().try_for_each(|path| set_group(path, group, only_if_needed));
-        spawn_blocking(own).await?
+        pontoon_blocking::spawn(own).await?
     }
 
     /// Mounts the volumes in memory in a new sandbox, given by its pid.
@@ -291,12 +290,13 @@ impl PodVolumes {
             VolumeSource::HostPath { source, .. } => writable(PathBuf::from(&source.path)),
             VolumeSource::TimeZone(path) => Some(PreparedVolume::directory(path.clone(), true)),
             VolumeSource::Files(_) | VolumeSource::Image => {
-                spawn_blocking(move || ephemeral::find_files(&dirs, &name)).await.ok()?
+                pontoon_blocking::spawn(move || ephemeral::find_files(&dirs, &name)).await.ok()?
             }
             VolumeSource::Persistent { read_only, .. } => {
                 let path = self.manager.recover(&dirs.run_volume(&name)).await.ok()??.path;
                 let found = PreparedVolume::directory(path.clone(), *read_only);
-                let exists = timeout(DISK_TIMEOUT, spawn_blocking(move || path.exists())).await;
+                let exists =
+                    timeout(DISK_TIMEOUT, pontoon_blocking::spawn(move || path.exists())).await;
                 (!matches!(exists, Ok(Ok(false)))).then_some(found)
             }
             VolumeSource::Docker(settings) => self.recover_docker(name, settings.clone()).await,
@@ -311,7 +311,7 @@ impl PodVolumes {
     ) -> Option<PreparedVolume> {
         let (named, dirs) = (self.manager.named.clone(), self.dirs.clone());
         let find = move || docker::find(&named, &dirs, &name, &settings);
-        let (storage, target) = spawn_blocking(find).await.ok()??;
+        let (storage, target) = pontoon_blocking::spawn(find).await.ok()??;
 
         // After a timeout, the volume is as the earlier daemon has staged it.
         let driver = self.manager.driver(&storage);
@@ -336,7 +336,7 @@ impl PodVolumes {
     /// If a volume cannot be moved or deleted.
     pub async fn set_aside(&self, spec: PodVolumeSpec, run: u32, history: u32) -> io::Result<()> {
         let dirs = self.dirs.clone();
-        spawn_blocking(move || anonymous::set_aside(&spec, &dirs, run, history)).await?
+        pontoon_blocking::spawn(move || anonymous::set_aside(&spec, &dirs, run, history)).await?
     }
 
     /// Has the CSI drivers take their volumes from a pod whose sandbox is gone. Returns whether
@@ -382,7 +382,9 @@ impl PodVolumes {
         }
 
         if is_unpublished {
-            spawn_blocking(move || directories.iter().for_each(|path| delete(path))).await.ok();
+            pontoon_blocking::spawn(move || directories.iter().for_each(|path| delete(path)))
+                .await
+                .ok();
         }
     }
 

@@ -419,7 +419,7 @@ async fn run_boxed<T: Send + 'static>(
     what: &'static str,
     f: Box<dyn FnOnce() -> Result<T> + Send>,
 ) -> Result<T> {
-    match tokio::task::spawn_blocking(f).await {
+    match pontoon_blocking::spawn(f).await {
         Ok(result) => result,
         Err(error) => match error.try_into_panic() {
             Ok(panic) => std::panic::resume_unwind(panic),

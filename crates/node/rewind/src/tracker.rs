@@ -129,7 +129,7 @@ impl Tracker {
         self.known = Some(file);
         let path = self.path.clone();
         let write = move || pontoon_files::write_private(&path, &bytes);
-        let written = tokio::task::spawn_blocking(write).await;
+        let written = pontoon_blocking::spawn(write).await;
         written.map_err(|e| RpcError::internal(&e))?.map_err(|e| RpcError::internal(&e))
     }
 }

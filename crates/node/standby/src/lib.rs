@@ -21,5 +21,5 @@ pub use pods::{HELPER, PodLookup, Pods, Sandbox, SeatPod};
 async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> std::io::Result<T> + Send + 'static,
 ) -> std::io::Result<T> {
-    tokio::task::spawn_blocking(work).await?
+    pontoon_blocking::spawn(work).await?
 }

@@ -17,7 +17,6 @@ use pontoon_route_stats::history::RouteHistory;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::Semaphore;
-use tokio::task::spawn_blocking;
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
@@ -63,7 +62,7 @@ impl NodeTraffic {
     /// Reads the saved history, unless a newer one is in memory. Call it before [`Self::add`].
     pub async fn load(&self) {
         let state = self.0.clone();
-        drop(spawn_blocking(move || state.load()).await);
+        drop(pontoon_blocking::spawn(move || state.load()).await);
     }
 
     /// Adds what the proxy has counted up to the second `now`.
@@ -83,7 +82,7 @@ impl NodeTraffic {
         while !is_last {
             is_last = stop.run_until_cancelled(tokio::time::sleep(SAVE_INTERVAL)).await.is_none();
             let state = self.0.clone();
-            let saving = spawn_blocking(move || state.save(Timestamp::now().as_second()));
+            let saving = pontoon_blocking::spawn(move || state.save(Timestamp::now().as_second()));
             if let Ok(Err(error)) = saving.await {
                 let path = self.0.file.display();
                 warn!(%error, %path, "cannot save the route statistics; keeping them in memory");
@@ -130,7 +129,7 @@ impl NodeTraffic {
         let query = read_json(body).await?;
         let permit = readers.acquire().await;
         let state = self.0.clone();
-        let work = spawn_blocking(move || {
+        let work = pontoon_blocking::spawn(move || {
             let _permit = permit;
             find(&state, query).map(|answer| json(&answer))
         });

@@ -352,6 +352,6 @@ async fn listen(running: Option<&mut Running>, until: Option<Instant>) {
 async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> Result<T, TunnelError> {
-    let result = tokio::task::spawn_blocking(work).await.map_err(io::Error::other);
+    let result = pontoon_blocking::spawn(work).await.map_err(io::Error::other);
     result.flatten().map_err(TunnelError::Key)
 }

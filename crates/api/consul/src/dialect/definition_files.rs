@@ -297,7 +297,7 @@ pub(super) async fn run(
     // The script checks of this daemon have the path of its file in their environment. After a
     // crash, they are recognized by this path.
     let marker = record_file.display().to_string();
-    if let Ok(Err(error)) = tokio::task::spawn_blocking(move || kill_orphans(&marker)).await {
+    if let Ok(Err(error)) = pontoon_blocking::spawn(move || kill_orphans(&marker)).await {
         tracing::warn!(%error, "cannot kill the script checks that a crashed daemon has left behind");
     }
     let mut record = RegistrationRecord::new(record_file);
@@ -318,7 +318,7 @@ pub(super) async fn run(
         let trigger = if requests.is_empty() { Trigger::Timer } else { Trigger::Reload };
         let dir = dir.clone();
         let read_files = move || dir.map(|dir| ParsedFiles::read(&dir)).unwrap_or_default();
-        let Ok(parsed) = tokio::task::spawn_blocking(read_files).await else { return };
+        let Ok(parsed) = pontoon_blocking::spawn(read_files).await else { return };
         if parsed.settings != reported_settings {
             reported_settings = parsed.settings;
             let files = reported_settings.join("; ");

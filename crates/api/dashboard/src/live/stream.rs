@@ -81,7 +81,7 @@ async fn next(mut updates: Updates) -> Option<(Bytes, Updates)> {
             return None;
         }
         let turn = updates.seat.turn().await?;
-        let work = tokio::task::spawn_blocking(move || {
+        let work = pontoon_blocking::spawn(move || {
             let line = updates.update();
             drop(turn);
             (line, updates)

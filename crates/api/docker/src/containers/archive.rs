@@ -360,7 +360,7 @@ pub(super) async fn changes(found: &FoundContainer) -> DockerResult<Response<Bod
     };
     let directory = container.directory.clone();
     let compare = move || file_changes(&directory.layer(), &directory.image_layers());
-    let found = tokio::task::spawn_blocking(compare).await.map_err(DockerError::internal)?;
+    let found = pontoon_blocking::spawn(compare).await.map_err(DockerError::internal)?;
     let kind = |kind| match kind {
         ChangeKind::Modified => 0,
         ChangeKind::Added => 1,

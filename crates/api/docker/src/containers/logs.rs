@@ -81,7 +81,7 @@ impl LogFile {
         }
 
         let (ended, wanted) = (EndedTasks::new(&server.engine.data_dir()), wanted.to_owned());
-        let log = tokio::task::spawn_blocking(move || ended.log(&wanted)).await.ok()??;
+        let log = pontoon_blocking::spawn(move || ended.log(&wanted)).await.ok()??;
         let EndedTaskLog { path, has_terminal } = log;
         Some(Self { path, has_terminal, details: String::new(), is_running: Box::new(|| false) })
     }

@@ -21,5 +21,5 @@ pub(super) async fn of_view(server: &DockerServer, view: &ContainerView) -> u64 
 
 async fn measure(directory: ContainerDirectory) -> u64 {
     let measure = move || layer_size(&directory.layer());
-    tokio::task::spawn_blocking(measure).await.unwrap_or_default()
+    pontoon_blocking::spawn(measure).await.unwrap_or_default()
 }

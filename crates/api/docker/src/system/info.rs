@@ -32,7 +32,7 @@ pub(super) async fn info(server: &DockerServer) -> DockerResult<Response<Body>> 
     let facts = Facts::read(&server.engine.data_dir()).within(&host.cgroup_parent());
     let directories = cdi::directories(&server.engine.data_dir());
     let spec_dirs: Vec<String> = directories.iter().map(|it| it.display().to_string()).collect();
-    let specs = tokio::task::spawn_blocking(move || Specs::read(&directories)).await;
+    let specs = pontoon_blocking::spawn(move || Specs::read(&directories)).await;
     let specs = specs.unwrap_or_default();
     let devices: Vec<Value> = specs.names().map(|id| json!({"Source": "cdi", "ID": id})).collect();
 

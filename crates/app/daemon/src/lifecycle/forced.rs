@@ -35,8 +35,7 @@ impl Lifecycle {
         let force = move || {
             pontoon_backup::force_new_cluster(&config, &old_membership, dialects::keys_of_node)
         };
-        let forced =
-            tokio::task::spawn_blocking(force).await.map_err(|e| RpcError::internal(&e))?;
+        let forced = pontoon_blocking::spawn(force).await.map_err(|e| RpcError::internal(&e))?;
         let new_membership = match forced {
             Ok(new_membership) => new_membership,
             Err(refusal) => {

@@ -60,7 +60,7 @@ impl Lifecycle {
             self.remove_member(&former).await?;
         }
         let data_dir = config.data_dir.clone();
-        let moved = tokio::task::spawn_blocking(move || former_state::set_aside(&data_dir)).await;
+        let moved = pontoon_blocking::spawn(move || former_state::set_aside(&data_dir)).await;
         let moved = moved.map_err(|e| RpcError::internal(&e))??;
         self.set_failed_membership(None);
         for file in [config.names_file(), config.kubeconfig(), config.secrets_keys_file()] {

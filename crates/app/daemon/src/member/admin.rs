@@ -119,7 +119,7 @@ impl RunningMember for ClusterMember {
 
     fn remaining_data(&self) -> BoxFuture<'_, RemainingData> {
         let agent = self.inner.agent.clone();
-        let listing = tokio::task::spawn_blocking(move || RemainingData::of(&agent));
+        let listing = pontoon_blocking::spawn(move || RemainingData::of(&agent));
         Box::pin(async { listing.await.unwrap_or_default() })
     }
 }

@@ -425,8 +425,7 @@ async fn open_store(
     let opened = opened.map_err(|e| RpcError::internal(&e))?;
     if let Err(damage @ (OpenError::Damaged { .. } | OpenError::Gap { .. })) = &opened {
         let (config, membership) = (config.clone(), membership.clone());
-        let recovery =
-            tokio::task::spawn_blocking(move || Recovery::of_store(&config, &membership));
+        let recovery = pontoon_blocking::spawn(move || Recovery::of_store(&config, &membership));
         let recovery = recovery.await.map_err(|e| RpcError::internal(&e))?;
         return Err(RpcError::unavailable(format!("{damage}. {recovery}")));
     }

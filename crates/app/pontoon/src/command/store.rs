@@ -48,7 +48,7 @@ pub(super) async fn status(output: OutputFormat, file: &Path) -> anyhow::Result<
 async fn blocking<T: Send + 'static, E: std::error::Error + Send + Sync + 'static>(
     work: impl FnOnce() -> Result<T, E> + Send + 'static,
 ) -> anyhow::Result<T> {
-    Ok(tokio::task::spawn_blocking(work).await??)
+    Ok(pontoon_blocking::spawn(work).await??)
 }
 
 /// `pontoon store snapshot restore`.

@@ -113,7 +113,7 @@ impl Marker {
             Ok(marker)
         };
 
-        let created = tokio::task::spawn_blocking(create).await.map_err(io::Error::other).flatten();
+        let created = pontoon_blocking::spawn(create).await.map_err(io::Error::other).flatten();
         created.map_err(|error| {
             RpcError::conflict(match error.kind() {
                 io::ErrorKind::NotFound => format!(

@@ -20,7 +20,7 @@ impl BackupCoordinator {
     pub(super) async fn same_disk_node(&self, target: &Target) -> Option<String> {
         let Target::Directory(directory) = target.clone() else { return None };
         let data_dir = self.data_dir.clone();
-        let check = tokio::task::spawn_blocking(move || is_on_data_disk(&directory, &data_dir));
+        let check = pontoon_blocking::spawn(move || is_on_data_disk(&directory, &data_dir));
         let is_same = tokio::time::timeout(TIMEOUT, check).await.ok()?.ok()?;
         is_same.then(|| self.node.clone())
     }

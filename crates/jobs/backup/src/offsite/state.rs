@@ -116,7 +116,7 @@ impl BackupCoordinator {
             }
             fs::write(dir.join(DESCRIPTION_FILE), description)
         };
-        tokio::task::spawn_blocking(write).await?
+        pontoon_blocking::spawn(write).await?
     }
 }
 
@@ -125,5 +125,5 @@ async fn read_image_list(snapshot: PathBuf) -> Result<ImageList, RpcError> {
         let state = DetachedState::from_snapshot(&snapshot);
         images_in_state(&state.map_err(|error| crate::backup_error(&snapshot, &error))?)
     };
-    tokio::task::spawn_blocking(read).await.map_err(|error| RpcError::internal(&error))?
+    pontoon_blocking::spawn(read).await.map_err(|error| RpcError::internal(&error))?
 }

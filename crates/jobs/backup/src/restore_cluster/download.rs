@@ -230,7 +230,7 @@ impl Download {
     ) -> Result<NewManager, RpcError> {
         let node = node.to_owned();
         let prepare = move || self.prepare_blocking(&node, address, is_translated, dialect_keys);
-        tokio::task::spawn_blocking(prepare).await.map_err(|it| RpcError::internal(&it))?
+        pontoon_blocking::spawn(prepare).await.map_err(|it| RpcError::internal(&it))?
     }
 
     fn prepare_blocking(
@@ -329,7 +329,7 @@ impl NewManager {
             }
             Ok::<_, RpcError>((crate::install(&dir, manager)?, former))
         };
-        let written = tokio::task::spawn_blocking(write).await;
+        let written = pontoon_blocking::spawn(write).await;
         let (membership, former) = written.map_err(|it| RpcError::internal(&it))??;
 
         let result = ClusterRestore {

@@ -63,7 +63,7 @@ pub fn build_checkout<T: Send + 'static>(
 
     // The client reads files on its thread. It ends when the server is dropped.
     let runtime = tokio::runtime::Handle::current();
-    let ordering = tokio::task::spawn_blocking(move || {
+    let ordering = pontoon_blocking::spawn(move || {
         let mut lines = BuildLines::default();
         let mut report = |event| log(&lines.log_text(&event));
         runtime.block_on(order_build(Box::new(client), &build, &mut report))

@@ -103,7 +103,7 @@ impl SourceTree {
         let root = self.locate(path)?;
         let scan =
             move || pontoon_uploads::scan(&root, &|path| skipped.iter().any(|it| it == path));
-        let mut manifest = tokio::task::spawn_blocking(scan).await??;
+        let mut manifest = pontoon_blocking::spawn(scan).await??;
         // Git keeps neither owners nor more than two modes.
         for entry in manifest.0.values_mut() {
             entry.owner = None;
@@ -131,7 +131,7 @@ impl SourceTree {
             return tree.client.upload(&files, chunks).await;
         }
         let root = self.locate(path)?;
-        tokio::task::spawn_blocking(move || {
+        pontoon_blocking::spawn(move || {
             pontoon_uploads::write_files(&root, &files, &mut ChunkWriter(chunks))
         })
         .await?

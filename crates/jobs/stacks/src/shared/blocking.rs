@@ -13,7 +13,7 @@ pub async fn off_runtime<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, String> + Send + 'static,
 ) -> Result<T, String> {
     let turn = TURNS.acquire().await.map_err(|error| error.to_string())?;
-    let work = tokio::task::spawn_blocking(move || {
+    let work = pontoon_blocking::spawn(move || {
         // The thread goes on if the caller leaves.
         let _turn = turn;
         work()

@@ -106,7 +106,7 @@ impl PortAdmission {
             }
         };
 
-        let listed = tokio::task::spawn_blocking(sockets::of_other_programs).await;
+        let listed = pontoon_blocking::spawn(sockets::of_other_programs).await;
         let listed = listed.map_err(io::Error::other).flatten();
         let mut listeners = listed.map_err(ExceptionError::Sockets)?;
         listeners.retain(|it| it.uid != PROXY_UID && !is_allowed(it) && !is_of_cluster(it));

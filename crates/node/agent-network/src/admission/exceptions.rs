@@ -73,8 +73,7 @@ impl Exceptions {
 
     pub(super) async fn store(self, data_dir: &Path) -> Result<Self, ExceptionError> {
         let data_dir = data_dir.to_owned();
-        let stored =
-            tokio::task::spawn_blocking(move || self.write(&data_dir).map(|()| self)).await;
+        let stored = pontoon_blocking::spawn(move || self.write(&data_dir).map(|()| self)).await;
         stored.map_err(io::Error::other).flatten().map_err(ExceptionError::Store)
     }
 

@@ -45,7 +45,7 @@ impl Fallback {
         let stored = StoredFallback { rules: (*self.rules).clone(), ports: self.ports };
         let path = data_dir.join(FILE);
         let write = move || pontoon_files::write_private(&path, &serde_json::to_vec(&stored)?);
-        if let Ok(Err(error)) = tokio::task::spawn_blocking(write).await {
+        if let Ok(Err(error)) = pontoon_blocking::spawn(write).await {
             warn!(%error, "cannot store the last copy of the host's firewall");
         }
     }

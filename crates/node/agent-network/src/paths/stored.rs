@@ -28,7 +28,7 @@ pub(super) fn read(run_dir: &Path) -> StoredPaths {
 pub(super) async fn write(run_dir: &Path, paths: StoredPaths) {
     let file = run_dir.join(FILE);
     let write = move || pontoon_files::write_private(&file, &serde_json::to_vec(&paths)?);
-    let written = tokio::task::spawn_blocking(write).await.map_err(io::Error::other);
+    let written = pontoon_blocking::spawn(write).await.map_err(io::Error::other);
     if let Err(error) = written.flatten() {
         warn!(%error, "cannot store the paths to other nodes");
     }

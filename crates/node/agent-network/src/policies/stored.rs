@@ -16,7 +16,6 @@ use pontoon_ip_family::Ipv6Prefix;
 use pontoon_network::{PolicyDirection, PolicyRule, PolicyTable};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
-use tokio::task::spawn_blocking;
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
@@ -76,7 +75,7 @@ pub(super) async fn read(path: PathBuf) -> Option<PolicyTable> {
         }
         Ok(serde_json::from_slice(&fs::read(&path)?)?)
     };
-    let stored = spawn_blocking(read).await.ok()?;
+    let stored = pontoon_blocking::spawn(read).await.ok()?;
     let stored = stored.inspect_err(|error| warn!(%error, "cannot read the stored policies"));
     stored.ok().map(StoredTable::into_table)
 }
@@ -106,7 +105,7 @@ pub(super) async fn write_changes(
         let is_last = stop.is_cancelled();
         let Some(table) = tables.borrow_and_update().clone() else { continue };
         let path = path.to_owned();
-        if let Ok(Err(error)) = spawn_blocking(move || write(&path, &table)).await {
+        if let Ok(Err(error)) = pontoon_blocking::spawn(move || write(&path, &table)).await {
             warn!(%error, "cannot store the policies for the next daemon");
         }
         if is_last {

@@ -245,7 +245,7 @@ impl ContainerAccess {
             true => runtime.freeze(&pod, &id),
             false => runtime.thaw(&pod, &id),
         };
-        Ok(tokio::task::spawn_blocking(change).await.map_err(AccessError::task)??)
+        Ok(pontoon_blocking::spawn(change).await.map_err(AccessError::task)??)
     }
 
     /// Whether the processes of a container are frozen.

@@ -32,7 +32,7 @@ impl Agent {
         for round in 0..u64::MAX {
             let data_dir = self.inner.config.data_dir.clone();
             let writes = has_failed || round.is_multiple_of(CHECKS_PER_WRITE);
-            let mut checking = tokio::task::spawn_blocking(move || check(&data_dir, writes));
+            let mut checking = pontoon_blocking::spawn(move || check(&data_dir, writes));
             let found = match tokio::time::timeout(CHECK_TIMEOUT, &mut checking).await {
                 Ok(found) => found,
                 Err(_) => {

@@ -114,15 +114,14 @@ impl Agent {
         self.inner.problems.set(ProblemKind::Cgroups, self.cgroup_problem().await);
         self.check_drbd_module().await;
         if self.inner.config.apparmor && !apparmor::is_loaded() {
-            let problem = tokio::task::spawn_blocking(load_apparmor_profile).await;
+            let problem = pontoon_blocking::spawn(load_apparmor_profile).await;
             self.inner.problems.set(ProblemKind::AppArmor, problem.ok().flatten());
         }
     }
 
     /// Another version is only advice on a node without copies, whose owner may want that version.
     async fn check_drbd_module(&self) {
-        let warning =
-            tokio::task::spawn_blocking(pontoon_drbd::module_warning).await.ok().flatten();
+        let warning = pontoon_blocking::spawn(pontoon_drbd::module_warning).await.ok().flatten();
         let has_copies = warning.is_some() && pontoon_drbd::has_copies();
 
         self.inner.problems.set(ProblemKind::Replication, warning.clone().filter(|_| has_copies));
@@ -132,7 +131,7 @@ impl Agent {
     /// Why this machine's cgroups cannot limit pods; `None` if they can.
     async fn cgroup_problem(&self) -> Option<String> {
         let runtime = self.inner.runtime.clone();
-        let check = tokio::task::spawn_blocking(move || runtime.check_cgroups());
+        let check = pontoon_blocking::spawn(move || runtime.check_cgroups());
         match check.await {
             Ok(result) => result.err().map(|error| error.to_string()),
             Err(error) => Some(error.to_string()),

@@ -142,7 +142,7 @@ impl Agent {
         // Dropped on an error, so that all pods continue.
         let paused =
             PausedPods { agent: self.clone(), volumes, containers, tokens, limit, timer: None };
-        let pause = tokio::task::spawn_blocking(|| paused.begin().map_err(io::Error::other));
+        let pause = pontoon_blocking::spawn(|| paused.begin().map_err(io::Error::other));
         pause.await.map_err(io::Error::other)?
     }
 

@@ -17,7 +17,7 @@ impl Agent {
         let mut has_failed = false;
         loop {
             let (runtime, is_last) = (self.inner.runtime.clone(), shutdown.is_cancelled());
-            let result = tokio::task::spawn_blocking(move || match is_last {
+            let result = pontoon_blocking::spawn(move || match is_last {
                 false => runtime.protect_host(has_memory),
                 true => runtime.stop_protecting_host(),
             });

@@ -184,7 +184,7 @@ impl Agent {
     /// directories of tasks that are gone, until `shutdown`.
     pub(super) async fn remove_leftovers(self, shutdown: CancellationToken) {
         let root = DockerRoot::new(&self.inner.config.data_dir);
-        if let Ok(Err(error)) = tokio::task::spawn_blocking(move || root.remove_leftovers()).await {
+        if let Ok(Err(error)) = pontoon_blocking::spawn(move || root.remove_leftovers()).await {
             warn!(%error, "cannot remove the logs of containers that are gone");
         }
 
@@ -207,7 +207,7 @@ impl Agent {
             runtime.remove_leftovers().await;
 
             let root = DockerRoot::new(&self.inner.config.data_dir);
-            let removed = tokio::task::spawn_blocking(move || root.remove_forgotten_tasks()).await;
+            let removed = pontoon_blocking::spawn(move || root.remove_forgotten_tasks()).await;
             if let Ok(Err(error)) = removed {
                 debug!(%error, "cannot remove the directory of a task");
             }

@@ -94,7 +94,7 @@ impl Agent {
             agent.take_samples(&mut samples, is_full);
             read(samples)
         };
-        tokio::task::spawn_blocking(work).await.ok()
+        pontoon_blocking::spawn(work).await.ok()
     }
 
     fn take_samples(&self, samples: &mut Samples, is_full: bool) {

@@ -70,5 +70,5 @@ async fn find(agent: &Agent, uid: &str) -> io::Result<AppFiles> {
             _ => Err(io::Error::new(ErrorKind::ResourceBusy, "the container is about to restart")),
         }
     };
-    tokio::task::spawn_blocking(find).await?
+    pontoon_blocking::spawn(find).await?
 }

@@ -25,7 +25,7 @@ pub(super) async fn list(agent: &Agent) -> Response<Body> {
         });
         BTreeMap::from_iter(known)
     };
-    let all = tokio::task::spawn_blocking(read).await.unwrap_or_default();
+    let all = pontoon_blocking::spawn(read).await.unwrap_or_default();
     respond(StatusCode::OK, "application/json", full(json!(all).to_string()))
 }
 

@@ -84,7 +84,7 @@ async fn connect(netns: PathBuf, address: SocketAddr) -> io::Result<TcpStream> {
     let new_socket =
         move || if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() };
     // A socket stays in the namespace in which it was created.
-    let created = tokio::task::spawn_blocking(move || Netns::open(&netns)?.run(new_socket)).await;
+    let created = pontoon_blocking::spawn(move || Netns::open(&netns)?.run(new_socket)).await;
     let socket = created.map_err(io::Error::other)?.map_err(io::Error::other)??;
     let connected = tokio::time::timeout(CONNECT_TIMEOUT, socket.connect(address)).await;
     let stream = connected.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))??;

@@ -82,5 +82,5 @@ async fn remove(path: PathBuf) {
 pub(super) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> io::Result<T> {
-    tokio::task::spawn_blocking(work).await.map_err(io::Error::other)?
+    pontoon_blocking::spawn(work).await.map_err(io::Error::other)?
 }

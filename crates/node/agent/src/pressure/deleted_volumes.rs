@@ -8,7 +8,6 @@ use k8s_openapi::api::core::v1::ObjectReference;
 use pontoon_agent_state::NodeEvent;
 use pontoon_image::headroom;
 use pontoon_mounts::deleted::{DeletedVolumes, Room, watch_early_erasures};
-use tokio::task::spawn_blocking;
 use tracing::warn;
 
 use crate::agent::Agent;
@@ -34,7 +33,7 @@ pub(super) async fn relieve(agent: &Agent) {
             }
         }
     };
-    drop(spawn_blocking(erase).await);
+    drop(pontoon_blocking::spawn(erase).await);
 }
 
 /// Lets deleted volumes expire, and reports those that are erased earlier. Never returns.
@@ -50,7 +49,7 @@ pub(super) async fn keep(agent: &Agent) {
             }
             () = next_expiry(&mut expiry) => {
                 let deleted = DeletedVolumes::new(&agent.config().data_dir);
-                drop(spawn_blocking(move || deleted.expire(pontoon_clock::expiry_time())).await);
+                drop(pontoon_blocking::spawn(move || deleted.expire(pontoon_clock::expiry_time())).await);
             }
         }
     }

@@ -304,7 +304,7 @@ async fn prune_build_cache(agent: &Agent, goal: &SpaceGoal) -> Result<(), ImageE
             break;
         }
         let cache = agent.images().build_cache();
-        let pruning = tokio::task::spawn_blocking(move || {
+        let pruning = pontoon_blocking::spawn(move || {
             let bytes: u64 = cache.records()?.iter().map(|record| record.size).sum();
             cache.prune(&may_go, Some(bytes - bytes / parts))
         });

@@ -121,7 +121,7 @@ fn container_paths(agent: &Agent, uid: &str, name: &str) -> Vec<PathBuf> {
 
 /// The disk usage of these directories.
 pub(super) async fn measure(paths: Vec<PathBuf>) -> DiskUsage {
-    tokio::task::spawn_blocking(move || disk_usage::of_all(&paths)).await.unwrap_or_default()
+    pontoon_blocking::spawn(move || disk_usage::of_all(&paths)).await.unwrap_or_default()
 }
 
 /// The size limits of `emptyDir` volumes on disk, by the volumes' names.

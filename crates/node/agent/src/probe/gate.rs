@@ -8,7 +8,6 @@ use k8s_openapi::api::core::v1::Pod;
 use pontoon_agent_state::Assignments;
 use pontoon_network::{Netns, tcp_listeners};
 use tokio::sync::watch;
-use tokio::task::spawn_blocking;
 
 /// A pod, which may join a pair of database servers at any time.
 #[derive(Clone)]
@@ -22,7 +21,7 @@ impl GateCheck {
         if !self.is_gated(port) {
             return false;
         }
-        let listeners = spawn_blocking(move || tcp_listeners(&Netns::open(&netns)?)).await;
+        let listeners = pontoon_blocking::spawn(move || tcp_listeners(&Netns::open(&netns)?)).await;
         matches!(listeners, Ok(Ok(all)) if all.iter().any(|listener| listener.port == port))
     }
 

@@ -28,7 +28,7 @@ pub(crate) async fn redirect_listeners(
     for _ in 0..LOOKS {
         tokio::time::sleep(intervals.next_delay()).await;
         let (handle, own) = (sandbox.clone(), own.clone());
-        let search = tokio::task::spawn_blocking(move || find_listeners(&*handle, &own));
+        let search = pontoon_blocking::spawn(move || find_listeners(&*handle, &own));
         let Ok(found) = search.await else { continue };
         if found == redirected {
             continue;
@@ -36,7 +36,7 @@ pub(crate) async fn redirect_listeners(
         redirected.clone_from(&found);
         let netns = sandbox.netns();
         let redirect = move || redirect_to_listeners(&Netns::open(&netns)?, pod, &found);
-        if let Ok(Err(error)) = tokio::task::spawn_blocking(redirect).await {
+        if let Ok(Err(error)) = pontoon_blocking::spawn(redirect).await {
             tracing::warn!(%error, "cannot redirect connections to a task's listeners");
         }
     }

@@ -11,7 +11,6 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use pontoon_network::{ListenerLookup, Netns};
-use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
 use super::action::{ProbeAction, ProbeTarget};
@@ -52,7 +51,7 @@ impl ReadyPort {
         if matches!(self.lookup, Lookup::Untried) {
             let (netns, address) = (self.netns.clone(), self.address);
             let open = move || ListenerLookup::open(&Netns::open(&netns)?, address);
-            self.lookup = match spawn_blocking(open).await {
+            self.lookup = match pontoon_blocking::spawn(open).await {
                 Ok(Ok(lookup)) => Lookup::Open(lookup),
                 _ => Lookup::Unavailable,
             };

@@ -40,7 +40,7 @@ impl VolumeDirectories {
     pub(crate) async fn run(mut self, shutdown: CancellationToken) {
         let store = VolumeStore::new(&self.config.data_dir, &self.config.run_dir);
         let finish_removals = store.clone();
-        drop(tokio::task::spawn_blocking(move || finish_removals.finish_removals()).await);
+        drop(pontoon_blocking::spawn(move || finish_removals.finish_removals()).await);
         // The versions of the volumes that need nothing more.
         let mut settled: BTreeMap<String, Arc<PersistentVolume>> = BTreeMap::new();
         loop {
@@ -53,7 +53,7 @@ impl VolumeDirectories {
                     continue;
                 }
                 let (worker, checked) = (store.clone(), volume.clone());
-                let state = tokio::task::spawn_blocking(move || worker.sync(&checked)).await;
+                let state = pontoon_blocking::spawn(move || worker.sync(&checked)).await;
                 let Ok(Some(state)) = state else {
                     has_waiting = true;
                     continue;

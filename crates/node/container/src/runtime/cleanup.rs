@@ -108,7 +108,7 @@ impl SandboxRuntime {
     async fn try_clean_up(&self, id: &str) -> Result<()> {
         let (cgroup, dirs) = (self.cgroup(id), [self.run_dir(id), self.state_dir(id)]);
         let runtime = self.clone();
-        let removal = tokio::task::spawn_blocking(move || {
+        let removal = pontoon_blocking::spawn(move || {
             let all = hierarchies()?.with_optional();
             let all = all.and_then(|all| all.kill_and_remove(&cgroup).map(|()| all)).map_err(
                 |source| ContainerError::File {

@@ -54,8 +54,7 @@ impl Sandbox {
         let Some(first_process) = info.and_then(|info| info.pid) else { return Ok(false) };
 
         let binary = self.inner.runtime.binary().to_owned();
-        let installing =
-            tokio::task::spawn_blocking(move || wrapper::install(&binary, first_process));
+        let installing = pontoon_blocking::spawn(move || wrapper::install(&binary, first_process));
         let result = installing.await.map_err(io::Error::other).and_then(|result| result);
         if let Err(error) = &result {
             self.inner.unsupervised_warning.call_once(|| {

@@ -58,7 +58,7 @@ pub fn has(store: &ImageStore, reference: &ImageReference, digest: Digest) -> bo
 /// On any failure other than damage, such as a full disk.
 pub async fn load(store: &ImageStore, layout: &Path) -> Result<LoadedImages, RpcError> {
     let path = layout.to_owned();
-    let listed = tokio::task::spawn_blocking(move || images_in_layout(&path)).await;
+    let listed = pontoon_blocking::spawn(move || images_in_layout(&path)).await;
     let listed = match listed.map_err(|error| RpcError::internal(&error))? {
         Err(error) if error.is_damaged_layout() => Vec::new(),
         listed => listed.map_err(|error| RpcError::internal(&error))?,

@@ -138,6 +138,6 @@ impl DeviceManager {
     async fn save_pod(&self, uid: &str) -> io::Result<()> {
         let holdings = self.lock().ledger.of_pod(uid).cloned().unwrap_or_default();
         let (records, uid) = (self.0.records.clone(), uid.to_owned());
-        tokio::task::spawn_blocking(move || records.write_pod(&uid, &holdings)).await?
+        pontoon_blocking::spawn(move || records.write_pod(&uid, &holdings)).await?
     }
 }

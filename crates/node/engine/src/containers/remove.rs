@@ -60,7 +60,7 @@ pub async fn remove(
 
     // The client may use the name again, even if the daemon dies now.
     let removed = Arc::clone(container);
-    let removal = tokio::task::spawn_blocking(move || removed.remove_record()).await;
+    let removal = pontoon_blocking::spawn(move || removed.remove_record()).await;
     removal.map_err(DockerError::internal)?.map_err(|error| {
         DockerError::internal(format!(
             "cannot remove the record of the container {}, which may come back after a restart: {error}",
@@ -77,7 +77,7 @@ async fn keep_log(engine: &Engine, container: &DockerContainer) {
         return;
     }
     if let Ok(agent) = engine.host.agent().await {
-        tokio::task::spawn_blocking(move || agent.archive_container_log(&directory)).await.ok();
+        pontoon_blocking::spawn(move || agent.archive_container_log(&directory)).await.ok();
     }
 }
 
@@ -143,6 +143,6 @@ async fn remove_unnamed(
         }
         Ok(())
     };
-    let removed = tokio::task::spawn_blocking(remove).await.map_err(DockerError::internal)?;
+    let removed = pontoon_blocking::spawn(remove).await.map_err(DockerError::internal)?;
     removed.map_err(DockerError::internal)
 }

@@ -81,7 +81,7 @@ impl DockerContainer {
     /// 500 if the record cannot be written.
     pub(crate) async fn save(self: &Arc<Self>) -> DockerResult<()> {
         let container = Arc::clone(self);
-        let written = tokio::task::spawn_blocking(move || container.write()).await;
+        let written = pontoon_blocking::spawn(move || container.write()).await;
         written.map_err(DockerError::internal)?.map_err(|error| {
             DockerError::internal(format!(
                 "cannot save the container {}, so a restart of the daemon may undo this change: {error}",
@@ -108,7 +108,7 @@ impl DockerContainer {
     /// Not in [`Self::change_if`], where it would be compiled for each change.
     fn write_in_background(self: &Arc<Self>) {
         let container = Arc::clone(self);
-        tokio::task::spawn_blocking(move || {
+        pontoon_blocking::spawn(move || {
             if let Err(error) = container.write() {
                 tracing::warn!(container = container.id, %error, "cannot write a container's record");
             }
@@ -329,7 +329,7 @@ impl ContainerTable {
             prepare(&written.directory)?;
             written.write()
         };
-        let result = tokio::task::spawn_blocking(write).await.map_err(io::Error::other);
+        let result = pontoon_blocking::spawn(write).await.map_err(io::Error::other);
         if let Err(error) = result.and_then(|result| result) {
             self.remove(&container);
             return Err(DockerError::internal(format!("cannot write the container: {error}")));
@@ -356,7 +356,7 @@ impl ContainerTable {
         }
         container.record.send_modify(|record| record.is_removed = true);
         let container = Arc::clone(container);
-        tokio::task::spawn_blocking(move || {
+        pontoon_blocking::spawn(move || {
             if let Err(error) = container.remove_files() {
                 // The next daemon tries again.
                 tracing::warn!(container = container.id, %error, "cannot remove a container's files");

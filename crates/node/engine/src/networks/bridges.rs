@@ -85,7 +85,7 @@ async fn add(engine: &Engine, network: BridgeNetwork) -> DockerResult<Arc<Bridge
                 "cannot create the bridge {device}: {why}"
             )));
         }
-        let written = tokio::task::spawn_blocking(move || spare::write(&path, &bytes?)).await;
+        let written = pontoon_blocking::spawn(move || spare::write(&path, &bytes?)).await;
         written.map_err(DockerError::internal)?.map_err(cannot_write)
     };
     if let Err(error) = create.await {

@@ -118,7 +118,7 @@ async fn configure(files: Vec<Vec<u8>>, transport: Transport) -> Result<ClientBu
     let invalid = |why: &dyn std::fmt::Display| RegistryFailure::Permanent(format!("TLS: {why}"));
     let trust = match transport {
         Transport::Verified => {
-            let read = tokio::task::spawn_blocking(move || Trust::system_and(&files)).await;
+            let read = pontoon_blocking::spawn(move || Trust::system_and(&files)).await;
             read.map_err(|why| invalid(&why))?.map_err(|why| invalid(&why))?
         }
         Transport::Unverified | Transport::Plain => Trust::Any,

@@ -238,7 +238,7 @@ impl IdleDirectories {
         let is_unchanged = move |directory: &PathBuf| {
             Scan::of(directory).last_change.is_some_and(|it| it < since.as_secs().cast_signed())
         };
-        let scan = tokio::task::spawn_blocking(move || self.directories.iter().all(is_unchanged));
+        let scan = pontoon_blocking::spawn(move || self.directories.iter().all(is_unchanged));
         scan.await.unwrap_or(false)
     }
 }

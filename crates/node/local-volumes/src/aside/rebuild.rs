@@ -314,5 +314,5 @@ fn unusable(recipe: &DumpRecipe, setback: &str) -> io::Error {
 pub(super) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> io::Result<T> {
-    tokio::task::spawn_blocking(work).await.map_err(io::Error::other)?
+    pontoon_blocking::spawn(work).await.map_err(io::Error::other)?
 }

@@ -31,7 +31,7 @@ use futures::future::BoxFuture;
 use pontoon_model::volumes::Sharing;
 use pontoon_plugins::KubeletDir;
 use tokio::sync::Notify;
-use tokio::task::{JoinSet, spawn_blocking};
+use tokio::task::JoinSet;
 
 use super::{Target, VolumeDriver, foreign};
 use crate::error::Cause;
@@ -320,7 +320,7 @@ impl VolumeDriver for Csi {
     fn recover<'a>(&'a self, target: &'a Path) -> BoxFuture<'a, io::Result<Option<PathBuf>>> {
         let mark = target.to_owned();
         Box::pin(async move {
-            Ok(spawn_blocking(move || marks::read(&mark)).await??.map(|found| found.path))
+            Ok(pontoon_blocking::spawn(move || marks::read(&mark)).await??.map(|found| found.path))
         })
     }
 
@@ -328,7 +328,7 @@ impl VolumeDriver for Csi {
     /// [`Csi::release_pod`], which also finds it after a reboot.
     fn unpublish<'a>(&'a self, target: &'a Path) -> BoxFuture<'a, io::Result<()>> {
         let mark = target.to_owned();
-        Box::pin(async move { spawn_blocking(move || marks::remove(&mark)).await? })
+        Box::pin(async move { pontoon_blocking::spawn(move || marks::remove(&mark)).await? })
     }
 
     /// The volume's task unstages it.

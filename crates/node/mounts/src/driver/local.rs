@@ -17,7 +17,6 @@ use parking_lot::Mutex;
 use pontoon_model::names::DOCKER_VOLUMES_DIRECTORY;
 use rustix::io::Errno;
 use rustix::mount::{MountFlags, mount};
-use tokio::task::spawn_blocking;
 
 use super::{Target, VolumeDriver, foreign};
 use crate::error::Cause;
@@ -41,7 +40,7 @@ impl VolumeDriver for LocalDriver {
     fn stage<'a>(&'a self, storage: &'a Storage) -> BoxFuture<'a, Result<(), Cause>> {
         Box::pin(async move {
             let Storage::Local(volume) = storage.clone() else { return Err(foreign(storage)) };
-            spawn_blocking(move || stage(&volume)).await?
+            pontoon_blocking::spawn(move || stage(&volume)).await?
         })
     }
 
@@ -56,7 +55,8 @@ impl VolumeDriver for LocalDriver {
 
             if matches!(volume, LocalVolume::Claimed(_) | LocalVolume::ClaimedHostPath(_)) {
                 let (directory, link) = (path.clone(), target.path.clone());
-                let linked = spawn_blocking(move || replace_link(&directory, &link)).await?;
+                let linked =
+                    pontoon_blocking::spawn(move || replace_link(&directory, &link)).await?;
                 linked.map_err(Cause::file("create", &target.path))?;
             }
 
@@ -81,7 +81,7 @@ impl VolumeDriver for LocalDriver {
         let link = target.to_owned();
         Box::pin(async move {
             use io::ErrorKind::{InvalidInput, NotADirectory, NotFound};
-            match spawn_blocking(move || fs::read_link(link)).await? {
+            match pontoon_blocking::spawn(move || fs::read_link(link)).await? {
                 Err(error) if matches!(error.kind(), NotFound | NotADirectory | InvalidInput) => {
                     Ok(None)
                 }
@@ -93,7 +93,7 @@ impl VolumeDriver for LocalDriver {
     fn unpublish<'a>(&'a self, target: &'a Path) -> BoxFuture<'a, io::Result<()>> {
         let link = target.to_owned();
         Box::pin(async move {
-            match spawn_blocking(move || fs::remove_file(link)).await? {
+            match pontoon_blocking::spawn(move || fs::remove_file(link)).await? {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
                 removed => removed,
             }
@@ -102,7 +102,9 @@ impl VolumeDriver for LocalDriver {
 
     fn unstage(&self) -> BoxFuture<'_, io::Result<()>> {
         let (data_dir, run_dir) = (self.data_dir.clone(), self.run_dir.clone());
-        Box::pin(async move { spawn_blocking(move || unmount_unused(&data_dir, &run_dir)).await? })
+        Box::pin(async move {
+            pontoon_blocking::spawn(move || unmount_unused(&data_dir, &run_dir)).await?
+        })
     }
 }
 

@@ -14,7 +14,6 @@ use futures::future::BoxFuture;
 use rustix::io::Errno;
 use rustix::mount::{MountFlags, mount};
 use tokio::net::TcpStream;
-use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
 use super::{Target, VolumeDriver, foreign};
@@ -59,7 +58,7 @@ impl VolumeDriver for NfsDriver {
         Box::pin(async move {
             let Storage::Nfs(share) = storage.clone() else { return Err(foreign(storage)) };
             let Target { path, read_only } = target.clone();
-            spawn_blocking(move || {
+            pontoon_blocking::spawn(move || {
                 fs::create_dir_all(&path).map_err(Cause::file("create", &path))?;
                 Ok(PreparedVolume { path, medium: Medium::Nfs(share), read_only })
             })
@@ -91,7 +90,7 @@ impl VolumeDriver for NfsDriver {
         let path = target.to_owned();
         Box::pin(async move {
             use io::ErrorKind::{NotADirectory, NotFound};
-            match spawn_blocking(move || fs::symlink_metadata(path)).await? {
+            match pontoon_blocking::spawn(move || fs::symlink_metadata(path)).await? {
                 Err(error) if matches!(error.kind(), NotFound | NotADirectory) => Ok(None),
                 found => Ok(found?.is_dir().then(|| target.to_owned())),
             }
@@ -104,7 +103,7 @@ impl VolumeDriver for NfsDriver {
         let remove = move || unmount_at(&path).and_then(|()| fs::remove_dir(&path));
         Box::pin(async move {
             use io::ErrorKind::{DirectoryNotEmpty, NotFound};
-            match spawn_blocking(remove).await? {
+            match pontoon_blocking::spawn(remove).await? {
                 // A mount would be busy: these files are the pod's, and go with its directory.
                 Err(error) if matches!(error.kind(), NotFound | DirectoryNotEmpty) => Ok(()),
                 removed => removed,

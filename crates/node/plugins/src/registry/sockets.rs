@@ -9,7 +9,6 @@ use std::{fs, io};
 
 use rustix::fs::inotify::{self, CreateFlags, WatchFlags};
 use tokio::net::unix::pipe::Receiver;
-use tokio::task::spawn_blocking;
 use tracing::warn;
 
 use crate::KubeletDir;
@@ -65,7 +64,7 @@ impl SocketWatch {
             scan(&dir.registry(), inotify.as_deref())
         };
 
-        let found = spawn_blocking(scan).await.unwrap_or_else(|error| Err(error.into()));
+        let found = pontoon_blocking::spawn(scan).await.unwrap_or_else(|error| Err(error.into()));
         if let Err(error) = &found
             && !std::mem::replace(&mut self.has_warned, true)
         {

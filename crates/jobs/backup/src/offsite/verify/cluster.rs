@@ -16,7 +16,6 @@ use pontoon_image::{LayoutArchive, headroom};
 use pontoon_restic::{Client, Restore};
 use pontoon_volumes::backup_access::read_repository;
 use pontoon_volumes::restore::choice::history;
-use tokio::task::spawn_blocking;
 use tokio_util::io::SyncIoBridge;
 
 use super::within_limit;
@@ -85,8 +84,9 @@ impl BackupCoordinator {
         };
         let mut bytes = client.restore(&restore).await?.bytes;
         let saved = state.clone();
-        let prepared =
-            spawn_blocking(move || dry_run::prepare(&restore.destination, &saved, repository));
+        let prepared = pontoon_blocking::spawn(move || {
+            dry_run::prepare(&restore.destination, &saved, repository)
+        });
         let needed = prepared.await.map_err(|error| RpcError::internal(&error))??;
         drop(files);
 
@@ -113,7 +113,7 @@ impl BackupCoordinator {
 async fn read_images(client: &Client, snapshot: &str) -> Result<LayoutArchive, JobError> {
     let (mut writer, reader) = tokio::io::duplex(PIPE_BYTES);
     let mut reader = io::BufReader::with_capacity(PIPE_BYTES, SyncIoBridge::new(reader));
-    let reading = spawn_blocking(move || LayoutArchive::read(&mut reader));
+    let reading = pontoon_blocking::spawn(move || LayoutArchive::read(&mut reader));
     client.archive(snapshot, IMAGES_PATH, "images", &mut writer).await?;
     drop(writer);
 

@@ -99,7 +99,7 @@ pub(super) async fn with_devices(
     let is_final = cdi_names.len() == named_by_docker;
     let directories = cdi::directories(&shared.config.data_dir);
     let apply = move || Specs::read(&directories).apply(&cdi_names, &mut spec).map(|()| spec);
-    match tokio::task::spawn_blocking(apply).await {
+    match pontoon_blocking::spawn(apply).await {
         Ok(result) => result.map_err(|e| MissingDevice::Cdi { message: e.to_string(), is_final }),
         Err(error) => Err(MissingDevice::Cdi { message: error.to_string(), is_final: false }),
     }

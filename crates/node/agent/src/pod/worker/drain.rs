@@ -84,6 +84,6 @@ impl Drain {
                 },
             )
         };
-        tokio::task::spawn_blocking(read).await.unwrap_or_default()
+        pontoon_blocking::spawn(read).await.unwrap_or_default()
     }
 }

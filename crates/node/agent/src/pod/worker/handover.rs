@@ -16,7 +16,6 @@ use pontoon_model::stack_volumes::Handover;
 use pontoon_model::volumes::{absolute_path, is_provisioned_here, only_node};
 use pontoon_mounts::app_files::{ANNOTATION_MOVED_FILES, MovedFiles};
 use pontoon_mounts::{LeftFiles, NamedVolumes};
-use tokio::task::spawn_blocking;
 
 use super::PodWorker;
 use crate::pod::kept_files::KeptFiles;
@@ -47,7 +46,7 @@ impl Source {
                     }
                     std::fs::write(marker, "")
                 };
-                spawn_blocking(copy).await?
+                pontoon_blocking::spawn(copy).await?
             }
         }
     }
@@ -90,7 +89,7 @@ impl PodWorker {
         let named = NamedVolumes::new(&self.shared.config.data_dir);
         let Handover { volume: name, labels, .. } = handover.clone();
         let ensure = move || named.ensure(&name, &VolumeLabels::new(), &labels);
-        source.save_in(spawn_blocking(ensure).await??.path, false).await?;
+        source.save_in(pontoon_blocking::spawn(ensure).await??.path, false).await?;
         NamedVolumes::note_change();
 
         let is_record = |volume: &PersistentVolume| recorded_name(volume) == Some(&handover.volume);
@@ -122,7 +121,7 @@ impl PodWorker {
         let is_first = containers(&self.pod).first().is_some_and(|first| first.name == name);
         let settings = docker_settings(&self.pod).filter(|_| is_first);
         let Some(files) = settings.and_then(|it| MovedFiles::of(&it.labels)) else { return Ok(()) };
-        let linked = spawn_blocking(move || files.link(&root)).await?;
+        let linked = pontoon_blocking::spawn(move || files.link(&root)).await?;
         linked.map_err(|error| io::Error::other(format!("cannot link the app's files: {error}")))
     }
 

@@ -116,7 +116,7 @@ impl PodWorker {
         let volume = self.directory_of(volume)?;
         let mount = DataMount::find(prepared, &volume)?;
         self.shared.members.swap_data(&self.pod).await;
-        tokio::task::spawn_blocking(move || mount.has_data(&volume)).await?
+        pontoon_blocking::spawn(move || mount.has_data(&volume)).await?
     }
 
     pub(super) fn skip_restart_delay(&mut self, name: &str) {

@@ -24,7 +24,7 @@ pub(super) async fn check(
 
         let named = NamedVolumes::new(&shared.config.data_dir);
         let (name, node) = (settings.name.clone(), shared.config.node_name.clone());
-        let checked = tokio::task::spawn_blocking(move || {
+        let checked = pontoon_blocking::spawn(move || {
             let records = assignments.volumes.values().map(|record| &**record);
             match named.check_mount(&name, &node, required.as_deref(), records) {
                 // The records may yet show that the volume is being restored.

@@ -9,7 +9,6 @@ use k8s_openapi::api::core::v1::Pod;
 use pontoon_agent_state::pod_spec::{
     all_containers, containers, docker_settings, find_container, is_task,
 };
-use tokio::task::spawn_blocking;
 use tracing::warn;
 
 use super::PodWorker;
@@ -60,8 +59,8 @@ impl PodWorker {
         self.empty_tmpfs(name).await?;
         let kept = KeptFiles::new(&self.dirs, name);
         match self.base_image(name) {
-            Some(base) => spawn_blocking(move || kept.prepare(&base)).await?,
-            None if kept.path().exists() => spawn_blocking(move || kept.remove()).await?,
+            Some(base) => pontoon_blocking::spawn(move || kept.prepare(&base)).await?,
+            None if kept.path().exists() => pontoon_blocking::spawn(move || kept.remove()).await?,
             None => Ok(()),
         }
     }
@@ -87,7 +86,7 @@ impl PodWorker {
         let Some((name, _)) = parse_container_id(id) else { return };
         let Some(base) = self.base_image(name) else { return };
         let kept = KeptFiles::new(&self.dirs, name);
-        if let Ok(Err(error)) = spawn_blocking(move || kept.adopt(&layer, &base)).await {
+        if let Ok(Err(error)) = pontoon_blocking::spawn(move || kept.adopt(&layer, &base)).await {
             warn!(container = name, %error, "cannot keep a container's files for its next restart");
         }
     }
@@ -104,7 +103,7 @@ impl PodWorker {
         for container in containers(&self.pod) {
             let kept = KeptFiles::new(&self.dirs, &container.name);
             if kept.path().exists()
-                && let Ok(Err(error)) = spawn_blocking(move || kept.remove()).await
+                && let Ok(Err(error)) = pontoon_blocking::spawn(move || kept.remove()).await
             {
                 warn!(container = container.name, %error, "cannot remove a container's files");
             }

@@ -12,7 +12,6 @@ use pontoon_model::docker::{FileOwner, VolumeUpload};
 use pontoon_mounts::uploads::{ProjectDirectory, UploadName, UploadOutcome};
 use pontoon_tree::{Confinement, open_in, path_of};
 use rustix::fs::OFlags;
-use tokio::task::spawn_blocking;
 
 use super::PodWorker;
 use crate::pod::compose;
@@ -58,7 +57,7 @@ impl PodWorker {
                 }
                 outcome
             };
-            let outcome = spawn_blocking(update).await?;
+            let outcome = pontoon_blocking::spawn(update).await?;
             let failed = |why| format!("upload the project's files to {volume}: {why}");
             if let UploadOutcome::Skipped(why) =
                 outcome.map_err(|why| io::Error::other(failed(why)))?
@@ -83,7 +82,7 @@ impl PodWorker {
             Vec::from_iter(copies.filter_map(|(path, owner)| {
                 Some((self.copy_of(container, path, sandbox)?, *owner))
             }));
-        spawn_blocking(move || {
+        pontoon_blocking::spawn(move || {
             for UploadTarget { path, wanted, .. } in targets {
                 ProjectDirectory::open(&path, &wanted.top)?.give_to(FileOwner { uid, gid: 0 })?;
             }

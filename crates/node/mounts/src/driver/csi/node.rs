@@ -8,7 +8,6 @@ use std::sync::Arc;
 use parking_lot::{Mutex, MutexGuard};
 use pontoon_plugins::KubeletDir;
 use tokio::sync::Notify;
-use tokio::task::spawn_blocking;
 
 use super::drivers::CsiDrivers;
 use super::state::VolumeState;
@@ -60,6 +59,6 @@ impl CsiNode {
         work: impl FnOnce(&Path) -> io::Result<T> + Send + 'static,
     ) -> io::Result<T> {
         let root = self.dir.root().to_owned();
-        spawn_blocking(move || work(&root)).await?
+        pontoon_blocking::spawn(move || work(&root)).await?
     }
 }

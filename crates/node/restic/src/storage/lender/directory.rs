@@ -95,7 +95,7 @@ impl LentDirectory {
         work: impl FnOnce(&State) -> Result<T> + Send + 'static,
     ) -> Result<T> {
         let state = Arc::clone(&self.0);
-        tokio::task::spawn_blocking(move || work(&state)).await.map_err(Error::crashed)?
+        pontoon_blocking::spawn(move || work(&state)).await.map_err(Error::crashed)?
     }
 }
 

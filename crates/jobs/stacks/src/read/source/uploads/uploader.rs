@@ -16,7 +16,6 @@ use pontoon_units::format_size;
 use pontoon_uploads::{Manifest, Upload, digest_of};
 use pontoon_volumes::Uploads;
 use tokio::sync::mpsc;
-use tokio::task::spawn_blocking;
 
 use super::{Note, claim_of, offline_node};
 use crate::read::host::StackHost;
@@ -308,11 +307,11 @@ impl Uploader<'_> {
         let spool = UploadSpool::new(self.host.images.data_dir());
         let shared = Arc::clone(upload);
         let begin = move || spool.create(&name, &shared, header);
-        let Some(partial) = spawn_blocking(begin).await?? else { return Ok(()) };
+        let Some(partial) = pontoon_blocking::spawn(begin).await?? else { return Ok(()) };
 
         let (sender, mut chunks) = mpsc::channel(CHUNKS_WAITING);
         let shared = Arc::clone(upload);
-        let receiving = spawn_blocking(move || {
+        let receiving = pontoon_blocking::spawn(move || {
             partial.receive(&shared, &mut std::iter::from_fn(|| chunks.blocking_recv()))
         });
         let sent = self.transfer(upload, sender, note).await;

@@ -10,7 +10,6 @@ use pontoon_agent_state::pod_spec::{containers, spec};
 use pontoon_mounts::SubPath;
 use pontoon_mounts::copies::{ContainerUser, CopiedTree};
 use pontoon_tree::read_text;
-use tokio::task::spawn_blocking;
 
 use crate::pod::compose;
 use crate::pod::worker::PodWorker;
@@ -46,7 +45,7 @@ impl PodWorker {
                 let inside = mount.sub_path.clone().unwrap_or_default();
                 let directory = self.files.dirs.exact_copy(name, index);
                 let build = move || CopiedTree::build(&volume, &inside, copy, directory);
-                let tree = spawn_blocking(build).await?.map_err(|why| {
+                let tree = pontoon_blocking::spawn(build).await?.map_err(|why| {
                     let target = &mount.mount_path;
                     io::Error::other(format!("copy the project's files to {target}: {why}"))
                 })?;
@@ -91,7 +90,7 @@ impl ExactCopies {
             return Ok(());
         }
         let unknown = || io::Error::other("can't find out which user the container runs as");
-        spawn_blocking(move || {
+        pontoon_blocking::spawn(move || {
             let status = fs::read_to_string(format!("/proc/{}/status", pid.ok_or_else(unknown)?))?;
             let passwd = read_text(File::open(rootfs)?, "/etc/passwd");
             let user = ContainerUser::parse(&status, &passwd, self.has_entrypoint);
