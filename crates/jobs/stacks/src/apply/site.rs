@@ -28,7 +28,7 @@ use pontoon_stack_types::{
 use tokio::time::{Instant, timeout};
 
 use self::health_path::predates_path;
-use self::request::Target;
+use self::request::{Target, request_all};
 use self::rule::{Check, Responses, Verdict};
 use crate::read::host::StackHost;
 use crate::shared::workloads::spec_of;
@@ -42,6 +42,8 @@ const PROGRESS_DELAY: Duration = Duration::from_secs(1);
 const SITE_TIMEOUT: Duration = Duration::from_secs(15);
 /// The same for an error of the application itself, which its users get meanwhile.
 const TIMEOUT_WITH_ERROR: Duration = Duration::from_secs(2);
+/// The limit for the requests that go to a service's further sites at once.
+const FURTHER_SITES_TIMEOUT: Duration = Duration::from_secs(5);
 /// The value of `--health-path` that accepts any response.
 const NO_HEALTH_PATH: &str = "none";
 
@@ -225,14 +227,34 @@ impl SiteCheck<'_> {
     pub(crate) async fn run(&self, services: &[RunningService]) -> Result<Checked, String> {
         let mut checked = Checked::default();
         for service in services.iter().filter(|service| service.expected != Expected::Nothing) {
-            for (target, check) in service.targets(self.host) {
-                let warmed_up = &mut checked.warmed_up;
-                if let Some(status) = self.wait_for(service, &target, check, warmed_up).await? {
-                    checked.statuses.insert(target.name, status.as_u16());
-                }
-            }
+            self.check_service(service, &mut checked).await?;
         }
         Ok(checked)
+    }
+
+    /// Once the first site works, the others usually do too, so they are requested at once. Any
+    /// that doesn't work then gets its own turn, with the full time to start.
+    async fn check_service(
+        &self,
+        service: &RunningService,
+        checked: &mut Checked,
+    ) -> Result<(), String> {
+        let targets = service.targets(self.host);
+        let mut responses = Vec::new();
+        for (index, (target, check)) in targets.iter().enumerate() {
+            if index == 1 {
+                let further = Vec::from_iter(targets[1..].iter().map(|it| (service, &it.0)));
+                responses = request_all(self.host, &further, FURTHER_SITES_TIMEOUT).await;
+            }
+            let response = index.checked_sub(1).and_then(|further| responses[further]);
+            let judged = response.and_then(|it| self.judge(service, target, *check, it).ok());
+            let status = match judged {
+                Some(status) => status,
+                None => self.wait_for(service, target, *check, &mut checked.warmed_up).await?,
+            };
+            checked.statuses.extend(status.map(|status| (target.name.clone(), status.as_u16())));
+        }
+        Ok(())
     }
 
     async fn wait_for(
@@ -313,7 +335,17 @@ impl SiteCheck<'_> {
         let Some(after) = self.request(service, target, limit).await? else {
             return if must_respond { Err(Obstacle::Late) } else { Ok(None) };
         };
+        self.judge(service, target, check, after)
+    }
 
+    /// Returns the status of a response if it is the app's.
+    fn judge(
+        &self,
+        service: &RunningService,
+        target: &Target,
+        check: Check,
+        after: StatusCode,
+    ) -> Result<Option<StatusCode>, Obstacle> {
         if let Expected::Maintenance(is_on) = service.expected {
             let has_switched = if is_on {
                 after == StatusCode::SERVICE_UNAVAILABLE

@@ -2,18 +2,16 @@
 
 use std::time::Duration;
 
-use futures::{FutureExt, StreamExt, stream};
 use pontoon_model::ingress_label::LabelRoute;
 use pontoon_model::stack::DeploymentPhase;
 use pontoon_stack_types::{SiteStatuses, StackDeployment};
 
-use super::request::Target;
+use super::request::{Target, request_all};
 use super::{Expected, RunningService};
 use crate::read::host::StackHost;
 
 /// The limit for all requests together. A slower site keeps its recorded status.
 const TIMEOUT: Duration = Duration::from_secs(1);
-const REQUESTS_AT_ONCE: usize = 16;
 
 /// What earlier deployments know about the sites.
 #[derive(Debug, PartialEq, Eq)]
@@ -56,7 +54,7 @@ pub(crate) async fn measure(
         return statuses;
     }
 
-    let mut requests = Vec::new();
+    let mut targets = Vec::new();
     for service in services.iter().filter(|service| service.expected == Expected::WorkingApp) {
         for route in service.checked_routes() {
             let is_same = |old: &LabelRoute| old.host == route.host && old.path == route.path;
@@ -70,18 +68,14 @@ pub(crate) async fn measure(
                 statuses.remove(&target.name);
                 continue;
             }
-            let request =
-                async move { (target.request(host, service, TIMEOUT).await, target.name) };
-            requests.push(request.boxed());
+            targets.push((service, target));
         }
     }
 
-    let responses = stream::iter(requests).buffer_unordered(REQUESTS_AT_ONCE);
-    let responses: Vec<_> = responses.take_until(tokio::time::sleep(TIMEOUT)).collect().await;
-    for (response, site) in responses {
-        if let Ok(Some(status)) = response {
-            statuses.insert(site, status.as_u16());
-        }
+    let requests = Vec::from_iter(targets.iter().map(|(service, target)| (*service, target)));
+    let responses = request_all(host, &requests, TIMEOUT).await;
+    for ((_, target), response) in targets.into_iter().zip(responses) {
+        statuses.extend(response.map(|status| (target.name, status.as_u16())));
     }
     statuses
 }

@@ -1,9 +1,10 @@
-//! Sends one test request to a site, through a node's proxy or a published port.
+//! Sends test requests to sites, through a node's proxy or a published port.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
+use futures::{FutureExt, StreamExt, stream};
 use http::header::{HOST, USER_AGENT};
 use http::{Request, StatusCode};
 use k8s_openapi::api::networking::v1::Ingress;
@@ -19,6 +20,7 @@ use crate::plan::changes::conflicts::CONFLICTS;
 use crate::read::host::StackHost;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+const REQUESTS_AT_ONCE: usize = 16;
 const BODY_TIMEOUT: Duration = Duration::from_millis(250);
 /// The body of the proxy's own answer for a site that it does not know.
 const NO_ROUTE: &[u8] = b"404 Not Found\n";
@@ -119,6 +121,26 @@ impl Target {
         }
         Ok(status)
     }
+}
+
+/// The status of each target, if it has responded within the `limit` for all of them.
+pub(super) async fn request_all(
+    host: &StackHost,
+    targets: &[(&RunningService, &Target)],
+    limit: Duration,
+) -> Vec<Option<StatusCode>> {
+    let mut requests = Vec::new();
+    for (index, (service, target)) in targets.iter().enumerate() {
+        requests.push(async move { (index, target.request(host, service, limit).await) }.boxed());
+    }
+    let responses = stream::iter(requests).buffer_unordered(REQUESTS_AT_ONCE);
+    let responses: Vec<_> = responses.take_until(tokio::time::sleep(limit)).collect().await;
+
+    let mut statuses = vec![None; targets.len()];
+    for (index, response) in responses {
+        statuses[index] = response.ok().flatten();
+    }
+    statuses
 }
 
 /// The addresses of the nodes that serve a domain, from the Ingress of its service.
