@@ -116,7 +116,17 @@ pub(crate) fn update(
     has_credentials: bool,
     cache: &Cache,
 ) -> DockerResult<PlannedUpdate> {
-    let old = read_spec(found, cache)?;
+    update_from(&read_spec(found, cache)?, found, new, has_credentials, cache)
+}
+
+/// Like [`update`], for a service whose present specification is `old`.
+fn update_from(
+    old: &AppService,
+    found: &FoundService,
+    new: &AppService,
+    has_credentials: bool,
+    cache: &Cache,
+) -> DockerResult<PlannedUpdate> {
     let refused = |why: &str| {
         Err(DockerError::unsupported(format!("rpc error: code = Unimplemented desc = {why}")))
     };
@@ -128,11 +138,11 @@ pub(crate) fn update(
     }
     let namespace = found.workload.meta().namespace.as_deref().unwrap_or_default();
     let references = InNamespace { cache, namespace };
-    check_references(new, Some(&old), &references)?;
+    check_references(new, Some(old), &references)?;
     let mut new = new.clone();
-    spec::forget_returned_defaults(&mut new, &old);
+    spec::forget_returned_defaults(&mut new, old);
     let target = ServiceTarget::existing(&found.workload).ok_or_else(no_containers)?;
-    let old = Box::new(spec::render(&old, &target, &references)?);
+    let old = Box::new(spec::render(old, &target, &references)?);
     let mut new = Box::new(spec::render(&new, &target, &references)?);
     let warning = keep_replicas(&old.workload, &mut new.workload).map(|replicas| {
         let name = pontoon_docker_types::names::shown_name(found.workload.meta());
@@ -172,11 +182,13 @@ pub(crate) fn apply(
     cache: &Cache,
 ) -> DockerResult<Option<PlannedUpdate>> {
     let present = read_spec(found, cache)?;
-    let mut new = AppService { name: present.name, spellings: present.spellings, ..wanted.clone() };
+    let mut new = wanted.clone();
+    new.name.clone_from(&present.name);
+    new.spellings.clone_from(&present.spellings);
     // A change of the counter would restart the tasks.
     new.force_update = present.force_update;
 
-    let plan = update(found, &new, false, cache)?;
+    let plan = update_from(&present, found, &new, false, cache)?;
     let is_job = new.is_job();
     let is_done = matches!(plan.workload, WorkloadChange::Repeat(kind) if !is_job || kind == WorkloadKind::CronJob);
     Ok((!is_done).then_some(plan))

@@ -66,6 +66,13 @@ pub fn env_file_changes(
     old: &StackVersion,
     new: &StackVersion,
 ) -> Result<Vec<EnvFileChange>, ComposeError> {
+    // Most deployments have the same files, and a load takes time for each service.
+    if (&old.directory, &old.files, &old.binary_files)
+        == (&new.directory, &new.files, &new.binary_files)
+    {
+        return Ok(Vec::new());
+    }
+
     let reading = Reading::of_version(new, VariableValues::Revealed);
     let (app, variables) = load_with(name, options_of(new), new, new, reading)?;
     let mut files = app.env_files;

@@ -92,12 +92,12 @@ pub fn snapshot(
     };
     if !is_whole(&kept) {
         kept = below(Path::new("/"), options, &read, version);
-    }
-    if !is_whole(&kept) {
-        return Err(ComposeError::new(
-            "a service uses the same file or variable as a build secret; give the service its own \
-             secret",
-        ));
+        if !is_whole(&kept) {
+            return Err(ComposeError::new(
+                "a service uses the same file or variable as a build secret; give the service its \
+                 own secret",
+            ));
+        }
     }
 
     swarm::keep_format(&mut kept, earlier)?;

@@ -227,13 +227,14 @@ fn set_images(
             }
         }
 
-        let present = present_spec(&stack.namespace, &desired_name(stack, service), cache);
-        let spec = &mut service.spec;
-        if spec.placement.platforms.is_empty() {
-            let same = present.filter(|present| present.marks.image == spec.marks.image);
-            let of_image = facts.platforms.get(&spec.container.config.image).cloned();
-            spec.placement.platforms =
-                of_image.or(same.map(|same| same.placement.platforms)).unwrap_or_default();
+        if service.spec.placement.platforms.is_empty() {
+            let of_present = || {
+                let present = present_spec(&stack.namespace, &desired_name(stack, service), cache)?;
+                let is_same = present.marks.image == service.spec.marks.image;
+                is_same.then_some(present.placement.platforms)
+            };
+            let of_image = facts.platforms.get(&service.spec.container.config.image).cloned();
+            service.spec.placement.platforms = of_image.or_else(of_present).unwrap_or_default();
         }
     }
 }

@@ -50,15 +50,15 @@ pub(crate) fn complete(
         notices.extend(own_notices);
     }
 
+    let present = present_specs(desired, cache);
     if !is_way_back {
-        unsaved::check(desired, configs, cache)?;
+        unsaved::check(desired, &present, configs, cache)?;
     }
     destructive_changes::release_nodes(desired, is_way_back, cache);
     groups::label(desired);
     if !is_way_back {
         steps::share_volumes(desired, configs, cache)?;
     }
-    let present = present_specs(desired, cache);
     uploads::number(desired, &present, None);
     notices.extend(file_copies::keep_running(desired, cache));
     Ok(notices)

@@ -9,15 +9,15 @@ use pontoon_services::mounted::{Mounted, Storage, tasks};
 
 use super::ImageConfigs;
 use super::unnamed::{Naming, is_ephemeral};
-use crate::shared::workloads::present_specs;
 
 /// Refuses the deployment. Even a service that is removed leaves its data behind.
 pub(crate) fn check(
     desired: &DesiredStack,
+    present: &[AppService],
     configs: &ImageConfigs,
     cache: &Cache,
 ) -> Result<(), String> {
-    for old in &present_specs(desired, cache) {
+    for old in present {
         let successor = desired.services.iter().find(|new| new.spec.name == old.name);
         let is_kept = |volume: &Mounted| match successor {
             Some(new) => provides_for(desired, new, volume, configs, cache),
