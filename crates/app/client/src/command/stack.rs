@@ -19,6 +19,7 @@ mod site_check;
 pub(crate) mod sleep;
 pub(super) mod updates;
 pub(super) mod wait;
+mod watch;
 pub(super) mod written;
 
 use anyhow::{Context, bail, ensure};

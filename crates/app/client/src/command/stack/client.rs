@@ -47,7 +47,7 @@ impl StackClient<'_> {
         self.cluster.argument(self.namespace, self.name)
     }
 
-    fn collection(&self, plural: &str) -> String {
+    pub(super) fn collection(&self, plural: &str) -> String {
         format!("{API}/namespaces/{}/{plural}", self.namespace)
     }
 

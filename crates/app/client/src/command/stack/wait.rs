@@ -22,6 +22,7 @@ use tokio::sync::Mutex;
 use super::client::{StackClient, note_grants};
 use super::plan;
 use super::site_check::{self, SiteCheck};
+use super::watch::{Change, DeploymentWatch};
 use super::written::Written;
 use crate::cli::OutputFormat;
 use crate::command::pod_problem;
@@ -58,6 +59,8 @@ struct Waiter<'w> {
     restore: Option<&'w DataRestore>,
     /// The number of another command's deployment, which contains this one's change.
     followed: Option<u32>,
+    /// False once a watch has failed from the start.
+    can_watch: bool,
 }
 
 /// Waits for the deployment of a stack that was just written, and prints the result.
@@ -188,6 +191,7 @@ impl<'w> Waiter<'w> {
             stalled_since: None,
             restore: None,
             followed: None,
+            can_watch: true,
         })
     }
 
@@ -328,6 +332,45 @@ impl<'w> Waiter<'w> {
         }
     }
 
+    /// Shows the deployment with this number as it changes, and returns it once it has ended. `None`
+    /// if it isn't the one for the request, or anything else needs reads in a known order.
+    async fn watch(
+        &mut self,
+        request: &str,
+        number: u32,
+    ) -> anyhow::Result<Option<StackDeployment>> {
+        if !self.can_watch {
+            return Ok(None);
+        }
+        let mut watch = DeploymentWatch::new(self.client, number);
+        loop {
+            let change = tokio::select! {
+                change = watch.next() => change,
+                () = self.interrupted() => bail!(self.after_interrupt()),
+            };
+            match change {
+                Some(Change::Deployment(own)) if own.spec.request == request => {
+                    self.show_deployment(&own, true).await;
+                    if own.status.phase.is_final() {
+                        return Ok(Some(*own));
+                    }
+                }
+                Some(Change::Stack(stack)) if self.is_undisturbed(&stack, request) => {}
+                Some(_) => return Ok(None),
+                None => {
+                    self.can_watch = watch.has_worked();
+                    return Ok(None);
+                }
+            }
+        }
+    }
+
+    fn is_undisturbed(&self, stack: &Stack, request: &str) -> bool {
+        stack.metadata.deletion_timestamp.is_none()
+            && stack.status.refusal.is_empty()
+            && !self.is_replaced(stack, request)
+    }
+
     /// Waits until the deployment for a request has ended, or a newer one that contains its
     /// `change`. Their numbers are above `after`.
     async fn deployment(
@@ -338,9 +381,18 @@ impl<'w> Waiter<'w> {
     ) -> anyhow::Result<StackDeployment> {
         let began = Instant::now();
         let mut is_superseded = false;
+        let mut is_usual = true;
         loop {
+            if is_usual
+                && let Some(own) = self.watch(request, after + 1).await?
+                && own.status.phase != DeploymentPhase::Superseded
+            {
+                return Ok(own);
+            }
+
             // Read first: if it has another request, the deployment for this one exists or never will.
             let stack = self.stack().await?;
+            is_usual = !is_superseded && self.is_undisturbed(&stack, request);
             match self.client.deployment(after + 1).await {
                 Ok(Some(next)) => {
                     let is_own = next.spec.request == request && !is_superseded;
@@ -361,6 +413,7 @@ impl<'w> Waiter<'w> {
                     self.show_deployment(&next, is_own).await;
                     if next.status.phase == DeploymentPhase::Superseded && change.is_some() {
                         (is_superseded, after, self.position) = (true, after + 1, 0);
+                        is_usual = false;
                     } else if next.status.phase.is_final() {
                         return Ok(next);
                     }
