@@ -18,7 +18,7 @@ use tokio_tungstenite::tungstenite::client::IntoClientRequest;
 use tokio_tungstenite::tungstenite::{Error, Message};
 
 use super::pod_problem;
-use super::resolver::{Application, best_pod};
+use super::resolver::{Application, best_pod, may_be_pod};
 use super::stack::sleep::{KeptAwake, keep_awake};
 use crate::client::{DaemonClient, is_not_found, is_refusal, suggest_namespace};
 
@@ -42,10 +42,12 @@ impl Target {
         namespace: &str,
         name: &str,
     ) -> anyhow::Result<Self> {
-        match read_pod(client, namespace, name).await {
-            Ok(pod) => return Ok(Self::Pod(Box::new(pod))),
-            Err(error) if is_not_found(&error) => {}
-            Err(error) => return Err(suggest_namespace(namespace, error)),
+        if may_be_pod(name) {
+            match read_pod(client, namespace, name).await {
+                Ok(pod) => return Ok(Self::Pod(Box::new(pod))),
+                Err(error) if is_not_found(&error) => {}
+                Err(error) => return Err(suggest_namespace(namespace, error)),
+            }
         }
 
         let title = name.strip_prefix("stack/").unwrap_or(name);
@@ -55,7 +57,8 @@ impl Target {
                 client.advice()
             )
         };
-        let found = Application::resolve(client, namespace, name).await?;
+        let found = Application::resolve(client, namespace, name).await;
+        let found = found.map_err(|error| suggest_namespace(namespace, error))?;
         Ok(Self::Service(found.with_context(missing)?.into_service()?))
     }
 

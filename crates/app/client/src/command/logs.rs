@@ -19,7 +19,7 @@ use serde_json::json;
 use tokio::time::Instant;
 
 use super::pod_problem;
-use super::resolver::{Application, Target};
+use super::resolver::{Application, Target, may_be_pod};
 use crate::cli::{Global, Logs, OutputFormat};
 use crate::client::{DaemonClient, explain_not_found, is_not_found, suggest_namespace};
 use crate::output::{self, Stdout};
@@ -57,12 +57,20 @@ async fn print(
     options: &Logs,
 ) -> anyhow::Result<()> {
     let Target { namespace, name, .. } = target;
-    let missing = match pod::open(client, target, options).await {
+    let resolve = || Application::resolve(client, namespace, name);
+    // Even where no pod can have the name, its request shows whether the user may read logs.
+    let early = async { if may_be_pod(name) { None } else { Some(resolve().await) } };
+    let (opened, early) = tokio::join!(pod::open(client, target, options), early);
+    let missing = match opened {
         Ok(log) => return pod::print(log).await,
         Err(error) if is_not_found(&error) => error,
         Err(error) => return Err(pod_problem::explain(client, namespace, name, error).await),
     };
-    let Some(application) = &Application::resolve(client, namespace, name).await? else {
+    let found = match early {
+        Some(found) => found?,
+        None => resolve().await?,
+    };
+    let Some(application) = &found else {
         let list = format!("ps -A{}", client.advice());
         let error = explain_not_found("pod or application", target.title(), &list)(missing);
         return Err(pod_problem::explain(client, namespace, name, error).await);

@@ -240,6 +240,11 @@ impl Application {
     }
 }
 
+/// False for a name such as `shop_web` or `stack/shop`, which saves the request for that pod.
+pub(super) fn may_be_pod(name: &str) -> bool {
+    !name.contains(['_', '/'])
+}
+
 /// The pod with this name, or else a running pod of the application.
 ///
 /// # Errors

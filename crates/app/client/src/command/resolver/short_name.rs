@@ -65,11 +65,13 @@ pub(super) fn is_in_project() -> bool {
 
 /// The services that have this name in their stacks' files, or a sidecar with it.
 pub(super) fn namesakes(mut services: Vec<Workload>, name: &str) -> Vec<Workload> {
-    services.retain(|service| {
-        service.stack_service().is_some_and(|(_, short)| short == name)
-            || service.sidecar(name).is_some()
-    });
+    services.retain(|service| is_namesake(service, name));
     services
+}
+
+pub(super) fn is_namesake(service: &Workload, name: &str) -> bool {
+    service.stack_service().is_some_and(|(_, short)| short == name)
+        || service.sidecar(name).is_some()
 }
 
 fn of_stack(services: Vec<Workload>, name: &str) -> Option<Workload> {

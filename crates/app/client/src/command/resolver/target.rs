@@ -12,7 +12,7 @@ use pontoon_model::names::{ANNOTATION_SLOT, LABEL_DOCKER_SERVICE, NAMESPACE_DEFA
 use pontoon_model::stack::StackName;
 use serde_json::json;
 
-use super::short_name::{enclosing_stack, is_in_project, namesakes};
+use super::short_name::{enclosing_stack, is_in_project, is_namesake};
 use super::{Application, Workload, best_pod, items};
 use crate::cli::{NamespaceChoice, StackChoice};
 use crate::client::{DaemonClient, is_not_found, is_refusal, suggest_namespace};
@@ -76,7 +76,10 @@ impl Target {
         let (choice, name) = with_namespace(choice, typed)?;
         if choice.stack.is_some() {
             let stack = stack_scope::require(client, &choice).await?.stack;
-            let found = Self::in_stack(client, &stack, name).await;
+            let found = async {
+                Self::in_stack(client, &stack, services_of(client, &stack).await?, name).await
+            };
+            let found = found.await;
             return found.map_err(|error| suggest_namespace(&stack.namespace, error));
         }
 
@@ -105,9 +108,9 @@ impl Target {
     async fn in_stack(
         client: &DaemonClient,
         stack: &StackName,
+        services: Vec<Workload>,
         name: &str,
     ) -> anyhow::Result<Self> {
-        let services = services_of(client, stack).await?;
         let name = match find_part(client, &services, name).await? {
             Some(Part::Service(service)) => service.title(),
             Some(Part::Sidecar(sidecar)) => format!("{}_{sidecar}", stack.name),
@@ -145,9 +148,9 @@ impl Target {
         let replica = replica.filter(|_| !services.iter().any(|service| service.is_called(name)));
         let wanted = replica.map_or(name, |(service, _)| service);
         let is_known = services.iter().any(|service| service.is_called(wanted));
-        let mut stacks = Vec::from_iter(
-            namesakes(services, wanted).iter().filter_map(|it| Some(it.stack_service()?.0.name)),
-        );
+        let candidates = services.iter().filter(|service| is_namesake(service, wanted));
+        let mut stacks =
+            Vec::from_iter(candidates.filter_map(|it| Some(it.stack_service()?.0.name)));
         // A stack's own name means all of it, and a sidecar's full name needs no project.
         stacks.retain(|stack| stack != wanted && !wanted.starts_with(&format!("{stack}_")));
         if !stacks.is_empty()
@@ -155,7 +158,8 @@ impl Target {
             && stacks.contains(&own)
         {
             let stack = StackName::new(&target.namespace, &own);
-            target = Self { is_implied: true, ..Self::in_stack(client, &stack, name).await? };
+            let found = Self::in_stack(client, &stack, only_of(&stack, services), name).await?;
+            target = Self { is_implied: true, ..found };
             output::note(&format!("{name} is {}", target.name));
         } else if let Some((_, slot)) = replica.filter(|_| is_known)
             && let Some(found) = Application::resolve(client, &target.namespace, wanted).await?
@@ -177,9 +181,12 @@ enum Part<'p> {
 }
 
 async fn services_of(client: &DaemonClient, stack: &StackName) -> anyhow::Result<Vec<Workload>> {
-    let mut services = Workload::stack_services(client, stack).await?;
+    Ok(only_of(stack, Workload::stack_services(client, stack).await?))
+}
+
+fn only_of(stack: &StackName, mut services: Vec<Workload>) -> Vec<Workload> {
     services.retain(|service| service.stack_service().is_some_and(|(own, _)| own == *stack));
-    Ok(services)
+    services
 }
 
 /// Finds a part without asking the cluster, so it finds no pod.

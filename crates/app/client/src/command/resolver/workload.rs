@@ -45,14 +45,16 @@ impl Workload {
         namespace: &str,
         name: &str,
     ) -> anyhow::Result<Option<Self>> {
-        match client.get(&format!("{}/{}", collection(resource, namespace), encode(name))).await {
-            Err(error) if is_not_found(&error) => {
-                let services =
-                    Self::services(client, resource, namespace, LABEL_DOCKER_SERVICE).await?;
-                Ok(services.into_iter().find(|service| service.docker_name() == Some(name)))
+        // Only Docker allows an underscore.
+        if !name.contains('_') {
+            let path = format!("{}/{}", collection(resource, namespace), encode(name));
+            match client.get(&path).await {
+                Err(error) if is_not_found(&error) => {}
+                result => return Ok(Some(Self { resource, object: result? })),
             }
-            result => Ok(Some(Self { resource, object: result? })),
         }
+        let services = Self::services(client, resource, namespace, LABEL_DOCKER_SERVICE).await?;
+        Ok(services.into_iter().find(|service| service.docker_name() == Some(name)))
     }
 
     /// The workloads of this kind that are services of Swarm. The runs of a schedule are not.
