@@ -21,6 +21,7 @@ use std::sync::{Arc, OnceLock, Weak};
 
 use futures::future::BoxFuture;
 use pontoon_apiserver::{AdmissionPlugin, AdmissionRequest, BuiltInMutation, Objects, Operation};
+use pontoon_codec::Codec;
 use pontoon_dialect::KubernetesApi;
 use pontoon_manager::view::View;
 use pontoon_model::grant::{self, Grant, Grants, RESOURCE_GRANTS};
@@ -31,7 +32,6 @@ use pontoon_rbac::AccessRequest;
 use pontoon_stack_types::{GitSource, Stack, StackDeployment};
 use pontoon_stacks::databases::{check_removal, read_retained};
 use pontoon_stacks::{StackHost, StackReader, read_history};
-use serde::Deserialize;
 use serde_json::{Value, json};
 
 use self::attachments::{Attachments, Roles};
@@ -78,7 +78,7 @@ impl StackGuard {
 
     /// Sets the grants and the annotations, whatever the client says.
     async fn admit(&self, request: &AdmissionRequest<'_>, value: &mut Value) -> Result<(), Status> {
-        let mut new = Stack::deserialize(&*value)
+        let mut new = Stack::from_json_value(value)
             .map_err(|error| Status::bad_request(format!("read the stack: {error}")))?;
         let caller = self.caller(request)?;
         let old = read_old(request)?;
@@ -197,7 +197,7 @@ fn check_client(
 }
 
 fn read_old(request: &AdmissionRequest<'_>) -> Result<Option<Stack>, Status> {
-    let old = request.old.map(Stack::deserialize).transpose();
+    let old = request.old.map(Stack::from_json_value).transpose();
     old.map_err(|error| Status::internal(format!("read the stored stack: {error}")))
 }
 

@@ -7,6 +7,7 @@ use http::header::{CONTENT_TYPE, USER_AGENT};
 use http::{Method, Request};
 use pontoon_audit::{AuditedClient, DASHBOARD, RequestAudit};
 use pontoon_cluster::rpc::read_body;
+use pontoon_codec::Codec;
 use pontoon_dialect::KubernetesApi;
 use pontoon_http::full;
 use pontoon_model::stack::StackName;
@@ -25,7 +26,8 @@ pub(crate) struct StackApi {
 }
 
 fn decode_stack(object: Value) -> Result<Stack, Status> {
-    serde_json::from_value(object).map_err(|why| Status::internal(format!("read the stack: {why}")))
+    Stack::from_json_value(&object)
+        .map_err(|why| Status::internal(format!("read the stack: {why}")))
 }
 
 impl StackApi {

@@ -3,12 +3,13 @@
 
 use pontoon_cluster::records::new_id;
 use pontoon_cluster::rpc::RpcError;
+use pontoon_codec::Codec;
 use pontoon_model::object::Object;
 use pontoon_model::postgres_pair::PostgresPair;
 use pontoon_model::replicated::Replication;
 use pontoon_model::resource::{PERSISTENT_VOLUMES, POSTGRES_PAIRS, Resource};
 use pontoon_store::{DetachedState, Put, Range, Txn};
-use serde_json::{Value, json};
+use serde_json::Value;
 
 /// Marks the records of all replicated volumes and pairs, so that their nodes are asked first.
 pub(crate) fn doubt_records(state: &mut DetachedState) -> Result<(), RpcError> {
@@ -19,9 +20,9 @@ pub(crate) fn doubt_records(state: &mut DetachedState) -> Result<(), RpcError> {
         Some(volume)
     })?;
     change_all(state, POSTGRES_PAIRS, |pair| {
-        let mut pair: PostgresPair = serde_json::from_value(pair).ok()?;
+        let mut pair = PostgresPair::from_json_value(&pair).ok()?;
         pair.doubt(new_id().to_string());
-        Some(json!(pair))
+        Some(pair.to_json_value())
     })
 }
 

@@ -7,6 +7,7 @@ use std::net::Ipv4Addr;
 
 use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
+use pontoon_codec::Codec;
 use pontoon_controllers::load_balancer::{REASON_METALLB, deferral};
 use pontoon_model::load_balancer::foreign::{ADDRESSES, annotation, has_address_field};
 use pontoon_model::load_balancer::{Grant, Placement, condition, status_addresses};
@@ -26,8 +27,8 @@ fn convert(value: &mut Value) -> Result<(), Status> {
     if !value["status"]["conditions"].is_array() {
         return Ok(());
     }
-    let service: Service = serde_json::from_value(value.clone())
-        .map_err(|error| Status::bad_request(error.to_string()))?;
+    let service =
+        Service::from_json_value(value).map_err(|error| Status::bad_request(error.to_string()))?;
     // Only the older releases left out the generation.
     let decided = condition(&service).filter(|decided| decided.observed_generation.is_none());
     let Some(decided) = decided.filter(|decided| would_change(&service, decided)) else {

@@ -3,6 +3,7 @@
 //! A deployment's app records the services that it ran, so a rollback or an adjustment still gets
 //! the same ones. The stack's files get their Compose meaning with the next deploy that changes them.
 
+use pontoon_codec::Codec;
 use pontoon_compose::App;
 use pontoon_model::resource::{STACK_DEPLOYMENTS, STACKS};
 use pontoon_model::status::Status;
@@ -35,7 +36,7 @@ fn convert_version(object: &mut Value) {
 }
 
 fn convert_deployment(object: &mut Value) -> Result<(), Status> {
-    let deployment: StackDeployment = serde_json::from_value(object.clone())
+    let deployment = StackDeployment::from_json_value(object)
         .map_err(|error| Status::bad_request(error.to_string()))?;
     let version = &deployment.spec.version;
     let has_app = App::from_stored(&deployment.spec.resolved_app, version).is_some();

@@ -8,6 +8,7 @@ use http::{Method, StatusCode};
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;
 use pontoon_cluster::rpc::RpcError;
+use pontoon_codec::Codec;
 use pontoon_compose::{ProjectOptions, has_compose_file, ignored_compose_file};
 use pontoon_git::GitRequest;
 use pontoon_model::resource::STACKS;
@@ -154,7 +155,7 @@ async fn try_branch(
             Err(status) if status.code == StatusCode::FORBIDDEN && given.is_empty() => {
                 return Ok(());
             }
-            stored => serde_json::from_value::<Secret>(stored?),
+            stored => Secret::from_json_value(&stored?),
         };
         credentials = stored.map_err(|why| RpcError::internal(&why))?.data.unwrap_or_default();
     }

@@ -28,7 +28,8 @@ pub(super) struct Session {
 
 /// Reads an order, or a part of it.
 pub(super) fn parse<T: DeserializeOwned>(value: Value) -> Result<T, String> {
-    serde_json::from_value(value).map_err(|why| {
+    // By reference, like the codecs, because each kind of source compiles its own decoder.
+    T::deserialize(&value).map_err(|why| {
         format!(
             "the manager cannot read the request ({why}); if the manager is older than your CLI, \
              upgrade the cluster with `pontoon upgrade`"

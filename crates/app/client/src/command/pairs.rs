@@ -2,6 +2,7 @@
 
 use pontoon_http::percent::encode;
 use pontoon_model::postgres_pair::PostgresPair;
+use serde::Deserialize;
 
 use crate::client::{DaemonClient, is_not_found, is_refusal};
 
@@ -14,7 +15,7 @@ pub(super) async fn list(
     match client.get(&format!("/apis/pontoon.io/v1/{scope}postgrespairs")).await {
         Err(error) if is_not_found(&error) || is_refusal(&error) => Ok(Vec::new()),
         list => {
-            let items: Option<Vec<PostgresPair>> = serde_json::from_value(list?["items"].take())?;
+            let items = Option::<Vec<PostgresPair>>::deserialize(&list?["items"])?;
             Ok(items.unwrap_or_default())
         }
     }

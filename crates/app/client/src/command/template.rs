@@ -178,12 +178,12 @@ pub(super) async fn deploy(
 
 /// A volume that a stack of this name has left behind, as far as the user may see.
 async fn old_volume(client: StackClient<'_>) -> Option<String> {
-    let mut list = client
+    let list = client
         .cluster
         .get(&format!("/api/v1/namespaces/{}/persistentvolumeclaims", client.namespace))
         .await
         .ok()?;
-    let claims: Vec<PersistentVolumeClaim> = serde_json::from_value(list["items"].take()).ok()?;
+    let claims = Vec::<PersistentVolumeClaim>::deserialize(&list["items"]).ok()?;
     pontoon_stack_types::old_volume(client.name, &claims)
 }
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::PodSpec;
+use pontoon_codec::Codec;
 use pontoon_model::grant::{GrantKind, Grants};
 use pontoon_model::names::{
     ANNOTATION_BACKUP, ANNOTATION_FORCE_UPDATE, LABEL_DOCKER_CONTAINER, SERVICE_ACCOUNT_DEFAULT,
@@ -81,7 +82,7 @@ impl<'o> PodAccess<'o> {
     /// Whether its containers get the content of this ConfigMap or Secret.
     #[must_use]
     pub fn reads(&self, resource: &Resource, name: &str) -> bool {
-        let spec: PodSpec = serde_json::from_value(self.spec.clone()).unwrap_or_default();
+        let spec = PodSpec::from_json_value(self.spec).unwrap_or_default();
         let references = pod_references::of_content(&spec);
         references.iter().any(|used| used.resource == resource && used.name == name)
     }

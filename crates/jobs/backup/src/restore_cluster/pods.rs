@@ -1,6 +1,7 @@
 //! What becomes of the objects that tie work to the lost nodes. Pure.
 
 use jiff::Timestamp;
+use pontoon_codec::Codec;
 use pontoon_model::names::LABEL_DOCKER_CONTAINER;
 use serde_json::{Value, json};
 
@@ -8,7 +9,7 @@ use serde_json::{Value, json};
 /// owner and its addresses in networks, and comes back even if it has no controller. A pod that
 /// belongs to its node is deleted instead.
 pub(super) fn unbind(pod: &mut Value, now: Timestamp) {
-    let typed = serde_json::from_value::<k8s_openapi::api::core::v1::Pod>(pod.clone());
+    let typed = k8s_openapi::api::core::v1::Pod::from_json_value(pod);
     if typed.is_ok_and(|pod| pontoon_model::pod_state::PodExt::is_finished(&pod)) {
         return;
     }

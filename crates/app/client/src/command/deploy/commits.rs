@@ -221,7 +221,7 @@ async fn visible_stacks(client: StackClient<'_>) -> anyhow::Result<Vec<Stack>> {
     for scope in [String::new(), format!("/namespaces/{}", client.namespace)] {
         match client.cluster.get(&format!("{API}{scope}/stacks")).await {
             Err(error) if is_refusal(&error) => {}
-            list => return Ok(serde_json::from_value::<StackList>(list?)?.items),
+            list => return Ok(StackList::deserialize(&list?)?.items),
         }
     }
     Ok(Vec::new())

@@ -11,6 +11,7 @@ use pontoon_model::stack::StackName;
 use pontoon_stack_types::previews::Preview;
 use pontoon_stack_types::requests::{ProjectChoice, ProjectScan, ScanOrder, VersionOrder};
 use pontoon_stack_types::{Stack, StackVersion};
+use serde::Deserialize;
 use serde_json::json;
 
 use super::settings;
@@ -106,7 +107,7 @@ pub(super) async fn confine_root(
 fn has_stored_selection(order: &VersionOrder, options: &DeployOptions) -> anyhow::Result<bool> {
     let (own, mut own_settings) = (project_of(options)?, StackVersion::default());
     settings::update_version(&mut own_settings, options);
-    let all_settings: StackVersion = serde_json::from_value(order.earlier.clone())?;
+    let all_settings = StackVersion::deserialize(&order.earlier)?;
 
     let is_stored =
         |name: &&str| all_settings.variables.get(*name) != own_settings.variables.get(*name);

@@ -8,6 +8,7 @@ use anyhow::{Context, ensure};
 use http::Method;
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;
+use pontoon_codec::Codec;
 use pontoon_model::resource::STACKS;
 use pontoon_model::stack_git::{
     KEY_CA, KEY_KNOWN_HOSTS, KEY_PASSWORD, KEY_SSH_KEY, KEY_USERNAME, KEY_WEBHOOK, webhook_path,
@@ -211,7 +212,7 @@ impl NextCommit<'_> {
         }
         let secret = client.cluster.get(&format!("{}/{name}", secrets_path(client))).await;
         let secret = secret.context("read the repository's credentials")?;
-        Ok(serde_json::from_value::<Secret>(secret)?.data.unwrap_or_default())
+        Ok(Secret::from_json_value(&secret)?.data.unwrap_or_default())
     }
 }
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::Node;
+use pontoon_codec::Codec;
 use serde_json::json;
 
 use super::object_path as path;
@@ -28,7 +29,7 @@ pub(super) async fn run(
         }
         let patch = BTreeMap::from_iter(changes.iter().map(|change| (&change.key, &change.value)));
         let changed = client.merge(&path(name), &json!({"metadata": {"labels": patch}})).await?;
-        labels = serde_json::from_value::<Node>(changed)?.metadata.labels.unwrap_or_default();
+        labels = Node::from_json_value(&changed)?.metadata.labels.unwrap_or_default();
     }
 
     output::print(output, &json!({"node": name, "labels": labels}), |_| {

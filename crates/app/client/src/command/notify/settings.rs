@@ -8,6 +8,7 @@ use http::Uri;
 use k8s_openapi::api::core::v1::Secret;
 use pontoon_http::percent::encode;
 use pontoon_model::names::CHANNEL_SECRET_PREFIX;
+use serde::Deserialize;
 
 use crate::cli::NewChannel;
 use crate::client::DaemonClient;
@@ -67,7 +68,7 @@ pub(super) async fn saved(
 ) -> anyhow::Result<ChannelSettings> {
     let selector = encode(&format!("metadata.name={CHANNEL_SECRET_PREFIX}{name}"));
     let path = format!("/api/v1/namespaces/{}/secrets?fieldSelector={selector}", encode(namespace));
-    let secrets: Vec<Secret> = serde_json::from_value(client.get(&path).await?["items"].take())?;
+    let secrets = Vec::<Secret>::deserialize(&client.get(&path).await?["items"])?;
 
     let data = secrets.into_iter().filter_map(|secret| secret.data).flatten();
     Ok(data.map(|(key, value)| (key, String::from_utf8_lossy(&value.0).into_owned())).collect())

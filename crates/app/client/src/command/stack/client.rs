@@ -7,6 +7,7 @@ use pontoon_model::grant::{self, Grants};
 use pontoon_model::stack::{LABEL_STACK, StackName};
 use pontoon_stack_types::plan::{ANNOTATION_PLAN, DeploymentPlan};
 use pontoon_stack_types::{Stack, StackDeployment, StackVersion};
+use serde::Deserialize;
 
 use super::written::Written;
 use crate::client::Whole;
@@ -82,11 +83,11 @@ impl StackClient<'_> {
     /// The deployments, the oldest first.
     pub(in crate::command) async fn history(&self) -> anyhow::Result<Vec<StackDeployment>> {
         let selector = encode(&format!("{LABEL_STACK}={}", self.name));
-        let mut list = self
+        let list = self
             .cluster
             .get(&format!("{}?labelSelector={selector}", self.collection("stackdeployments")))
             .await?;
-        let mut all: Vec<StackDeployment> = serde_json::from_value(list["items"].take())?;
+        let mut all = Vec::<StackDeployment>::deserialize(&list["items"])?;
         all.sort_by_key(|deployment| deployment.spec.number);
         Ok(all)
     }
@@ -185,7 +186,7 @@ impl StackClient<'_> {
                 Err(error) if is_conflict(&error) || already_exists(&error) => {}
                 Err(error) if may_be_gone && is_not_found(&error) => {}
                 written => {
-                    let stack = serde_json::from_value(written?)?;
+                    let stack = Stack::deserialize(&written?)?;
                     return Ok(Written { stack, replaced: present.known.spec.clone() });
                 }
             }

@@ -15,9 +15,9 @@ struct StackList {
 /// The question for a stack that the command line doesn't name.
 pub(super) async fn question(client: StackClient<'_>) -> anyhow::Result<Option<String>> {
     let path = format!("{API}/namespaces/{}/stacks", client.namespace);
-    let list: StackList = match client.cluster.get(&path).await {
+    let list = match client.cluster.get(&path).await {
         Err(error) if is_refusal(&error) => return Ok(None),
-        list => serde_json::from_value(list?)?,
+        list => StackList::deserialize(&list?)?,
     };
     Ok(question_among(client.name, &list.items))
 }

@@ -9,7 +9,7 @@ use pontoon_model::stack::{LABEL_PREVIEW_OF, StackName};
 use pontoon_stack_types::Stack;
 use pontoon_stack_types::previews::{Preview, PreviewSettings, SITE_USER};
 use pontoon_units::format_span;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::chosen::ChosenStack;
@@ -153,13 +153,13 @@ async fn print_state(
 async fn children(client: StackClient<'_>) -> anyhow::Result<Vec<Stack>> {
     let selector = encode(&format!("{LABEL_PREVIEW_OF}={}", client.name));
     let path = format!("{}?labelSelector={selector}", collection(client));
-    let all: Vec<Stack> = serde_json::from_value(client.cluster.get(&path).await?["items"].take())?;
+    let all = Vec::<Stack>::deserialize(&client.cluster.get(&path).await?["items"])?;
     Ok(all.into_iter().filter(|stack| stack.preview().is_some()).collect())
 }
 
 async fn write(client: StackClient<'_>, settings: Value) -> anyhow::Result<Stack> {
     let patch = json!({"spec": {"previews": settings}});
-    Ok(serde_json::from_value(client.cluster.merge(&client.path(), &patch).await?)?)
+    Ok(Stack::deserialize(&client.cluster.merge(&client.path(), &patch).await?)?)
 }
 
 /// The names of the previews' stacks.

@@ -10,7 +10,7 @@ use pontoon_model::grant;
 use pontoon_model::stack::{DeploymentPhase, StackName};
 use pontoon_stack_types::plan::DeploymentPlan;
 use pontoon_stack_types::{Stack, StackDeployment, StackVersion};
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::client::{API, StackClient};
@@ -104,7 +104,7 @@ pub(super) async fn list(
     let suggest = |error| suggest_namespace(namespace.map_or("", String::as_str), error);
     let stacks =
         cluster.get(&format!("{API}{scope}/stacks")).await.map_err(suggest)?["items"].take();
-    let stacks: Vec<Stack> = serde_json::from_value(stacks)?;
+    let stacks = Vec::<Stack>::deserialize(&stacks)?;
     let all = StackName::new(namespace.map_or("", String::as_str), "");
     let problems =
         if is_document(output) { problems(cluster, &all).await? } else { StackProblems::new() };

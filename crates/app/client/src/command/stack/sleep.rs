@@ -7,6 +7,7 @@ use pontoon_model::sleep::ANNOTATION_WAKE;
 use pontoon_model::stack::StackName;
 use pontoon_stack_types::Stack;
 use pontoon_units::format_span;
+use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 
@@ -31,9 +32,9 @@ pub(crate) async fn keep_awake(
 ) -> anyhow::Result<KeptAwake> {
     let client = StackClient { cluster, namespace: &stack.namespace, name: &stack.name };
     let mut kept = KeptAwake::default();
-    let stack: Stack = match cluster.get(&client.path()).await {
+    let stack = match cluster.get(&client.path()).await {
         Err(error) if is_not_found(&error) => return Ok(kept),
-        stack => serde_json::from_value(stack?)?,
+        stack => Stack::deserialize(&stack?)?,
     };
     let Some(seconds) = stack.spec.sleep_after_seconds else { return Ok(kept) };
     wake_with(client, json!({})).await?;
@@ -115,7 +116,8 @@ fn wake_patch(spec: Value) -> Value {
 /// Merges fields into the specification, and returns the stack once the leader has woken it.
 async fn wake_with(client: StackClient<'_>, spec: Value) -> anyhow::Result<Stack> {
     let written = client.cluster.merge(&client.path(), &wake_patch(spec)).await?;
-    let (mut stack, name): (Stack, _) = (serde_json::from_value(written)?, client.name);
+    let mut stack = Stack::deserialize(&written)?;
+    let name = client.name;
 
     let _spinner = stack.status.asleep_since.map(|_| output::spinner(format!("waking {name}")));
     let began = Instant::now();

@@ -9,6 +9,7 @@ use futures::{StreamExt, TryStreamExt, stream};
 use pontoon_model::stack::StackName;
 use pontoon_stack_edits::StackEdit;
 use pontoon_stack_types::{CheckedImage, UPDATES_LIST, UpdateReport};
+use serde::Deserialize;
 use serde_json::json;
 
 use super::chosen::ChosenStack;
@@ -66,8 +67,7 @@ async fn check_chosen(
         None => {
             let list = cluster.get(&format!("{API}{}/stacks", segment(namespace))).await;
             let suggest = |error| suggest_namespace(namespace.unwrap_or_default(), error);
-            let mut list = list.map_err(suggest)?;
-            serde_json::from_value(list["items"].take())?
+            Vec::deserialize(&list.map_err(suggest)?["items"])?
         }
     };
 
