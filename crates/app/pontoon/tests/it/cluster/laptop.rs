@@ -42,6 +42,7 @@ scenario!(one_manager: set_up => [
     foreign::another_kind_of_cluster_gets_no_token,
     entry::a_new_task_has_the_streams_and_the_exit_code_of_its_command (after a_folder_is_deployed_and_entered_over_ssh),
     entry::a_deployer_enters_only_the_tasks_of_stacks (after a_folder_is_deployed_and_entered_over_ssh),
+    projects::a_deploy_needs_no_permission_to_watch,
     projects::a_preview_lacks_the_variable_file_of_its_parent,
     grammar::every_list_prints_json,
     grammar::bash_completes_live_names (after grammar::every_list_prints_json),

@@ -1,5 +1,7 @@
 //! What a manager gets of a project.
 
+use serde_json::json;
+
 use super::{COMPOSE_FILE, DOCKERFILE, Laptop};
 use crate::world::run;
 
@@ -15,6 +17,21 @@ pub(super) fn a_file_outside_of_the_project_is_sent_only_if_it_is_named(laptop: 
     let planned = laptop.pontoon("deploy ../blog --dry-run --allow-path ../a.env").expect_ok();
     assert!(planned.out.contains("plan for blog, from compose.yaml, ../a.env"), "{planned:?}");
     assert!(planned.err.contains("variables of this shell: USER"), "{planned:?}");
+}
+
+pub(super) fn a_deploy_needs_no_permission_to_watch(laptop: &Laptop) {
+    let metadata = json!({"name": "unwatched"});
+    let verbs = ["get", "list", "create", "update", "use"];
+    let rule = json!({"apiGroups": ["*"], "resources": ["*"], "verbs": verbs});
+    let roles = "/apis/rbac.authorization.k8s.io/v1/clusterroles";
+    laptop.world.api_create("a", roles, &json!({"metadata": metadata, "rules": [rule]}));
+    laptop.world.api_create("a", "/api/v1/namespaces", &json!({"metadata": metadata}));
+    let pontoon = |line: &str| laptop.pontoon_as("otto", line).expect_ok();
+    pontoon("login root@my-server --role unwatched --namespace unwatched");
+
+    laptop.write("../quiet/compose.yaml", "services: {web: {image: 'box:1', scale: 0}}");
+    let deployed = pontoon("deploy ../quiet");
+    assert!(deployed.out.contains("quiet runs (deployment 1)"), "{deployed:?}");
 }
 
 pub(super) fn a_preview_lacks_the_variable_file_of_its_parent(laptop: &Laptop) {
