@@ -158,7 +158,8 @@ GROUPS = {
         *FIRST_DEPLOY,
         *cli("stack rm oldRUN --yes", before="deploy --name oldRUN"),
     ]),
-    "domains": Group(10, domains, [
+    # A service can have 100 routes, and each `domain add` takes one.
+    "domains": Group(7, domains, [
         *cli("domain ls", "ingress ls", "traffic", "requests", "status"),
         *live("hosts"),
         *by("kubectl", "get ingresses"),
