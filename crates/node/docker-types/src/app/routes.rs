@@ -1,6 +1,6 @@
 //! The hostnames and paths by which the proxy reaches a service.
 
-use pontoon_model::ingress_label::{self, LabelRoute};
+use pontoon_model::ingress_label::{self, LabelRoute, ROUTES_MAX};
 use serde::{Deserialize, Serialize};
 
 /// The routes of a service. They keep their text, because clients expect to read it back.
@@ -25,10 +25,18 @@ impl Routes {
     /// # Errors
     /// As for [`Self::parse`].
     pub fn add(&mut self, text: &str) -> Result<(), String> {
-        *self = match &self.text {
-            Some(earlier) => Self::parse(&format!("{earlier},{text}"))?,
-            None => Self::parse(text)?,
-        };
+        let all = self.text.as_ref().map_or_else(|| text.to_owned(), |it| format!("{it},{text}"));
+        // A file adds its routes one by one, and one with a new place needs no look at the others.
+        if all.split(',').count() <= ROUTES_MAX
+            && let Ok([new]) = ingress_label::parse(text).as_deref()
+            && let Err(index) =
+                self.routes.binary_search_by_key(&(&new.host, &new.path), |it| (&it.host, &it.path))
+        {
+            self.routes.insert(index, new.clone());
+            self.text = Some(all);
+        } else {
+            *self = Self::parse(&all)?;
+        }
         Ok(())
     }
 
@@ -62,5 +70,23 @@ impl TryFrom<Option<String>> for Routes {
 impl From<Routes> for Option<String> {
     fn from(routes: Routes) -> Self {
         routes.text
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn adding_routes_is_like_parsing_them_together() {
+        let numbered = (0..ROUTES_MAX).map(|number| format!("n{number}.test:80"));
+        let first =
+            ["b.test:80", "a.test/x:81", "B.test:80/http", "b.test:81", "a.test:1,c.test:2", "x"];
+        let mut routes = Routes::default();
+        for text in first.map(str::to_owned).into_iter().chain(numbered) {
+            let all = Vec::from_iter(routes.text().into_iter().chain([text.clone()])).join(",");
+            let added = routes.add(&text).map(|()| &routes);
+            assert_eq!(format!("{added:?}"), format!("{:?}", Routes::parse(&all)));
+        }
     }
 }
