@@ -52,8 +52,9 @@ pub(crate) struct NetlinkResponse<'a> {
 pub(crate) struct NetlinkSocket {
     fd: OwnedFd,
     sequence: u32,
-    /// The received messages. Its capacity is not touched until they need it.
-    buffer: Vec<u8>,
+    /// The size of the receive buffer, which only exists during a request: a node has dozens of
+    /// idle sockets, and four more for each network.
+    response_max: usize,
 }
 
 impl NetlinkSocket {
@@ -84,12 +85,12 @@ impl NetlinkSocket {
             Ok(fd)
         };
         let fd = open().map_err(NetworkError::Socket)?;
-        Ok(Self { fd, sequence: 0, buffer: Vec::with_capacity(MAX_RESPONSE) })
+        Ok(Self { fd, sequence: 0, response_max: MAX_RESPONSE })
     }
 
-    /// For a socket that stays open, and whose responses never have more bytes than this.
+    /// For a socket with frequent requests, whose responses never have more bytes than this.
     pub(crate) fn for_responses_of(self, bytes: usize) -> Self {
-        Self { buffer: Vec::with_capacity(bytes), ..self }
+        Self { response_max: bytes, ..self }
     }
 
     /// The namespace on which it acts.
@@ -195,11 +196,12 @@ impl NetlinkSocket {
         }
     }
 
-    fn receive(&mut self, what: &str) -> Result<usize> {
+    /// Replaces the content of `buffer` with the next packet.
+    fn receive(&self, buffer: &mut Vec<u8>, what: &str) -> Result<()> {
         loop {
-            self.buffer.clear();
-            match rustix::net::recv(&self.fd, spare_capacity(&mut self.buffer), RecvFlags::TRUNC) {
-                Ok((read, length)) if length <= read => return Ok(read),
+            buffer.clear();
+            match rustix::net::recv(&self.fd, spare_capacity(buffer), RecvFlags::TRUNC) {
+                Ok((read, length)) if length <= read => return Ok(()),
                 Ok(_) => return Err(response_error(what, "the message is larger than the buffer")),
                 Err(rustix::io::Errno::INTR) => {}
                 Err(source) => {
@@ -221,9 +223,10 @@ impl NetlinkSocket {
         mut on_response: impl FnMut(NetlinkResponse<'_>),
     ) -> Result<bool> {
         let mut is_complete = true;
+        let mut buffer = Vec::with_capacity(self.response_max);
         loop {
-            let length = self.receive(what)?;
-            for received in received_messages(&self.buffer[..length]) {
+            self.receive(&mut buffer, what)?;
+            for received in received_messages(&buffer) {
                 if received.sequence != sequence {
                     continue;
                 }
@@ -244,9 +247,10 @@ impl NetlinkSocket {
     /// Reads until the last message of the batch is acknowledged or rejected.
     fn read_batch(&mut self, messages: &[NetlinkMessage], first_sequence: u32) -> Result<()> {
         let mut failure = None;
+        let mut buffer = Vec::with_capacity(self.response_max);
         loop {
-            let length = self.receive(messages[1].what())?;
-            for received in received_messages(&self.buffer[..length]) {
+            self.receive(&mut buffer, messages[1].what())?;
+            for received in received_messages(&buffer) {
                 let position = received.sequence.wrapping_sub(first_sequence) as usize;
                 let Some(message) = messages.get(position) else { continue };
                 if i32::from(received.kind) != libc::NLMSG_ERROR {
