@@ -12,6 +12,17 @@ impl Links {
         Ok(link::list(&mut self.socket())?.into_iter().map(|details| details.link).collect())
     }
 
+    /// The links with these indexes, unless they were deleted. A host has a link for each pod, but
+    /// few with an address, so this is cheaper than listing them all.
+    pub(super) fn links_with(&self, indexes: BTreeSet<u32>) -> Result<Vec<Link>> {
+        let mut socket = self.socket();
+        let mut links = Vec::new();
+        for index in indexes {
+            links.extend(link::find_by_index(&mut socket, index)?.map(|details| details.link));
+        }
+        Ok(links)
+    }
+
     pub(crate) fn routes(&self) -> Result<Vec<Route>> {
         route::list(&mut self.socket())
     }
@@ -26,8 +37,8 @@ impl Links {
     }
 
     pub(crate) fn addresses(&self) -> Result<Vec<HostAddress>> {
-        let links = self.links()?;
         let addresses = address::list(&mut self.socket())?;
+        let links = self.links_with(addresses.iter().map(|address| address.link).collect())?;
         let own = addresses.iter().filter(|address| !address.leased);
         Ok(own.filter_map(|address| host_address(&links, address)).collect())
     }

@@ -159,12 +159,12 @@ impl Links {
 
     /// Those of global scope that are meant to last, without the addresses of our own links.
     pub(crate) fn ipv6_addresses(&self) -> Result<Vec<HostAddress<Ipv6Net>>> {
-        let mut links = self.links()?;
+        let mut stable = address::list_ipv6(&mut self.socket())?;
+        stable.retain(|address| address.global);
+        let mut links = self.links_with(stable.iter().map(|address| address.link).collect())?;
         links.retain(|link| link.alias.as_deref().and_then(|alias| self.tag(alias)).is_none());
-        let addresses = address::list_ipv6(&mut self.socket())?;
 
-        let stable = addresses.into_iter().filter(|address| address.global);
-        let with_link = stable.filter_map(|address| {
+        let with_link = stable.into_iter().filter_map(|address| {
             let link = links.iter().find(|link| link.index == address.link)?;
             Some(HostAddress { address: address.address, link: link.name.clone(), mtu: link.mtu })
         });

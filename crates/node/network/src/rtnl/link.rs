@@ -96,6 +96,16 @@ pub(crate) fn find(socket: &mut NetlinkSocket, name: &str) -> Result<Option<Link
     let what = format!("look for the network interface {name}");
     let mut message = NetlinkMessage::new(RTM_GETLINK, 0, &header(NO_INDEX), what);
     message.put_text(IFLA_IFNAME, name);
+    get(socket, message)
+}
+
+/// The link with that index, if there is one.
+pub(crate) fn find_by_index(socket: &mut NetlinkSocket, index: u32) -> Result<Option<LinkDetails>> {
+    let what = format!("look for the network interface with index {index}");
+    get(socket, NetlinkMessage::new(RTM_GETLINK, 0, &header(index), what))
+}
+
+fn get(socket: &mut NetlinkSocket, message: NetlinkMessage) -> Result<Option<LinkDetails>> {
     let mut details = None;
     match socket.query(message, |response| details = parse(response)) {
         Ok(()) => Ok(details),
