@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::join_all;
+use futures::future::{join, join_all};
 use pontoon_agent_state::{Assignments, ProblemKind, Problems, same_objects};
 use pontoon_backoff::Schedule;
 use pontoon_discovery::networks::{JoinedNetworks, NetworkIndex};
@@ -223,13 +223,16 @@ impl NetworkReconciler {
         }
         let (driver, config) = (&*self.networks.driver, &self.networks.config);
         let nodes = (&**assignments, config.node_name.as_str());
-        let mut tasks = Vec::new();
+        let mut changes = Vec::new();
+        let mut routine_checks = Vec::new();
         for (id, segment) in segments {
             let Some(attachment) = used.get(id.as_str()) else { continue };
             let key = key_of(attachment);
-            if !checks && !changed.contains(&key) && segment.is_written() {
+            let is_current = !changed.contains(&key) && segment.is_written();
+            if is_current && !checks {
                 continue;
             }
+            let tasks = if is_current { &mut routine_checks } else { &mut changes };
             let settings = SegmentSettings::of(attachment, config, assignments, choices, mtu);
             let may_write = assignments.replaces_earlier_routes() || segment.is_written();
             let content = index.get(&key).filter(|_| may_write);
@@ -247,7 +250,16 @@ impl NetworkReconciler {
                 self.publish(attachment, result)
             });
         }
-        join_all(tasks).await.into_iter().flatten().collect()
+        // Side by side, each check would start a thread that only waits for the segments' lock.
+        let check_in_turn = async {
+            let mut problems = Vec::new();
+            for check in routine_checks {
+                problems.push(check.await);
+            }
+            problems
+        };
+        let (of_changes, of_checks) = join(join_all(changes), check_in_turn).await;
+        of_changes.into_iter().chain(of_checks).flatten().collect()
     }
 
     /// Tells the pods that wait for the network of this attachment whether they can be attached.

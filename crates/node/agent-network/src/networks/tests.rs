@@ -1,6 +1,6 @@
 //! Tests of the networks of a node with a fake kernel, which records the calls.
 
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
 use pontoon_agent_state::{ProblemKind, Problems};
 use pontoon_network::{Result, ServiceTable};
@@ -26,6 +26,8 @@ pub(crate) struct FakeKernel {
     segments: Mutex<BTreeMap<String, BTreeMap<String, Ipv4Addr>>>,
     /// How many of the next creations of a segment fail.
     failures: AtomicU32,
+    /// Whether other tasks run while a segment is created or checked.
+    is_slow: AtomicBool,
 }
 
 impl FakeKernel {
@@ -60,6 +62,9 @@ impl SegmentDriver for FakeKernel {
                 self.call(format!("path {id} {node} {:?}", path.mtu));
             }
             self.segments().entry(id.to_owned()).or_default();
+            if self.is_slow.load(Ordering::Relaxed) {
+                sleep(Duration::from_millis(1)).await;
+            }
             Ok(())
         })
     }
@@ -433,6 +438,24 @@ async fn what_another_program_has_removed_is_restored() {
     for call in SET_UP.into_iter().chain([guard, "attach w-1 u-1 10.0.1.5 eth1"]) {
         node.kernel.until_called(before, call).await;
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn networks_are_set_up_together_and_checked_in_turn() {
+    let node = NodeFixture::start(Arc::default(), assignments(), &[]);
+    node.kernel.is_slow.store(true, Ordering::Relaxed);
+    let steps_after = |skipped: usize| -> Vec<String> {
+        let calls = node.kernel.calls.borrow();
+        let steps = calls[skipped..].iter().filter_map(|call| call.split(' ').next());
+        steps.filter(|step| ["ensure", "services"].contains(step)).map(str::to_owned).collect()
+    };
+    node.connect("u-1", member(&[1, 2])).await.unwrap();
+    assert_eq!(steps_after(0), ["ensure", "ensure", "services", "services"]);
+
+    let before = node.kernel.count();
+    node.networks.check();
+    node.kernel.until_called(before, "services w-2").await;
+    assert_eq!(steps_after(before), ["ensure", "services", "ensure", "services"]);
 }
 
 #[tokio::test(start_paused = true)]

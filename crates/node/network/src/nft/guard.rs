@@ -116,7 +116,12 @@ fn add_rules(batch: &mut NftBatch, port: u16, vni: u32, open_at: &[Ipv4Net]) {
 /// The same filter for the segments of this node, each of which accepts packets only from nodes
 /// that have members of it. It leaves other VNIs alone: Docker Swarm uses the same range.
 #[derive(Debug)]
-pub(crate) struct SegmentGuard(FilterTable);
+pub(crate) struct SegmentGuard {
+    table: FilterTable,
+    /// The elements for the segments, until one changes. The check of each segment also checks this
+    /// table, and must not visit all the others.
+    elements: Option<SetMembers>,
+}
 
 /// A segment for [`SegmentGuard`].
 #[derive(Debug, Clone, Copy)]
@@ -131,27 +136,37 @@ pub(crate) struct GuardedSegment<'a> {
 impl SegmentGuard {
     /// Opens the calling thread's namespace, which is that of the host.
     pub(crate) fn new(table: &str) -> Result<Self> {
-        Ok(Self(FilterTable::new(TableFamily::Ipv4, table, HOOK.chain)?))
+        Ok(Self { table: FilterTable::new(TableFamily::Ipv4, table, HOOK.chain)?, elements: None })
     }
 
-    /// Sets the filtered segments, atomically. A correct table is not touched.
+    /// Notes that a segment was added, changed or removed.
+    pub(crate) fn invalidate(&mut self) {
+        self.elements = None;
+    }
+
+    /// Sets the filtered segments, atomically. A correct table is not touched. `segments` is only
+    /// read in the first call, and after [`Self::invalidate`].
     pub(crate) fn set<'a>(
         &mut self,
         segments: impl Iterator<Item = GuardedSegment<'a>>,
     ) -> Result<()> {
-        let (mut networks, mut senders) = (OrdSet::new(), OrdSet::new());
-        for GuardedSegment { port, vni, members } in segments {
-            networks.insert(vxlan_network(port, vni));
-            senders.extend(members.values().map(|node| vxlan_sender(vni, *node)));
-        }
-        let members = SetMembers::from([(SEGMENTS, networks), (SENDERS, senders)]);
-        self.0.sync(members, add_segment_rules)
+        let elements = self.elements.get_or_insert_with(|| segment_elements(segments));
+        self.table.sync(elements.clone(), add_segment_rules)
     }
 
     /// Deletes the table; false if there was none.
     pub(crate) fn remove(&mut self) -> Result<bool> {
-        self.0.remove()
+        self.table.remove()
     }
+}
+
+fn segment_elements<'a>(segments: impl Iterator<Item = GuardedSegment<'a>>) -> SetMembers {
+    let (mut networks, mut senders) = (OrdSet::new(), OrdSet::new());
+    for GuardedSegment { port, vni, members } in segments {
+        networks.insert(vxlan_network(port, vni));
+        senders.extend(members.values().map(|node| vxlan_sender(vni, *node)));
+    }
+    SetMembers::from([(SEGMENTS, networks), (SENDERS, senders)])
 }
 
 fn add_segment_rules(batch: &mut NftBatch) {

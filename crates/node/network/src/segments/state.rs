@@ -56,6 +56,7 @@ impl SegmentTable {
     fn adopt(&mut self, id: &str) -> Result<bool> {
         let Some(netns) = mounts::find(&self.dir.join(id))? else { return Ok(false) };
         self.segments.insert(id.to_owned(), OpenSegment::open(&self.owner, &netns)?);
+        self.guard.invalidate();
         Ok(true)
     }
 
@@ -75,6 +76,7 @@ impl SegmentTable {
             Entry::Occupied(entry) => entry.into_mut(),
             Entry::Vacant(entry) => {
                 let netns = mounts::find(&path)?.map_or_else(Netns::create, Ok)?;
+                self.guard.invalidate();
                 entry.insert(OpenSegment::open(&self.owner, &netns)?)
             }
         };
@@ -82,7 +84,9 @@ impl SegmentTable {
         if !segment.is_mounted_at(&path)? {
             mounts::keep(segment.links.netns(), &self.dir, &path)?;
         }
-        segment.overlay = overlay;
+        if std::mem::replace(&mut segment.overlay, overlay) != overlay {
+            self.guard.invalidate();
+        }
         if overlay.is_none() {
             segment.remote.clear();
         }
@@ -123,7 +127,10 @@ impl SegmentTable {
         }
         segment.left.extend(segment.remote.keys().copied().map(Ipv4Net::from));
         segment.left.retain(|member| !remote.contains_key(&member.addr()));
-        segment.remote = remote;
+        if segment.remote != remote {
+            segment.remote = remote;
+            self.guard.invalidate();
+        }
         self.sync_guard()?;
         let segment = self.segment(id)?;
         segment.links.set_remote_members(&segment.remote, &segment.paths)?;
@@ -154,6 +161,7 @@ impl SegmentTable {
         let had_file = mounts::release(&self.dir.join(id))?;
         let was_open = self.segments.remove(id).is_some();
         if was_open {
+            self.guard.invalidate();
             self.sync_guard()?;
         }
         Ok(had_file || was_open)
@@ -221,7 +229,8 @@ impl OpenSegment {
         if spec.vni != 0 {
             self.vni_guard.set(SEGMENT_VXLAN, spec.vni)?;
         }
-        self.links.ensure_segment(spec, host)?;
+        // Each group of sysctls would otherwise enter the namespace on a thread of its own.
+        self.links.run_inside(|| self.links.ensure_segment(spec, host))??;
         self.paths.clone_from(&spec.paths);
         self.links.set_remote_members(&self.remote, &self.paths)?;
         self.sync_ports()
