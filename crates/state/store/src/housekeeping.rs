@@ -23,6 +23,9 @@ const TICK: Duration = Duration::from_millis(200);
 const SLOW_TICKS: u64 = 5;
 /// Ticks between samples of the current revision.
 const SAMPLE_TICKS: u64 = 25;
+/// The least ticks for which an applied entry stays in the log's cache, unless that is full. A
+/// follower that is further behind gets its entries from the disk.
+const CACHE_TICKS: u64 = 75;
 /// After this many election timeouts without contact there is no leader for clients: a leader that
 /// hears from no quorum stops reporting itself, and a follower stops reporting a silent leader.
 const LOST_CONTACT: u32 = 3;
@@ -113,6 +116,7 @@ pub(crate) async fn run(core: Arc<Core>) {
     let mut ticks = runtime::interval(TICK);
     let mut history = RevisionSamples::default();
     let mut snapshots = SnapshotSchedule::new(&core);
+    let mut applied_earlier = 0;
     for tick in 0_u64.. {
         tokio::select! {
             biased;
@@ -125,6 +129,10 @@ pub(crate) async fn run(core: Arc<Core>) {
         }
         if tick % SAMPLE_TICKS == 0 {
             history.sample(&core).await;
+        }
+        if tick % CACHE_TICKS == 0 {
+            core.log.evict_before(applied_earlier);
+            applied_earlier = *core.replica.applied().borrow();
         }
         if tick % SLOW_TICKS == 0 {
             snapshots.take_if_due(&core).await;

@@ -170,6 +170,11 @@ impl RaftLog {
         self.look_up(start, end, max_bytes).iter().map(EntryRef::load).collect()
     }
 
+    /// Frees the payloads of the durable entries before `index`. They are then read from disk.
+    pub(crate) fn evict_before(&self, index: u64) {
+        self.shared.entries().evict_before(index);
+    }
+
     /// The last vote saved or being saved.
     pub(crate) fn vote(&self) -> Option<Bytes> {
         self.shared.entries().vote.clone()

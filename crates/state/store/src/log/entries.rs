@@ -123,7 +123,17 @@ impl EntryIndex {
 
     /// Evicts the oldest payloads until the cache is within its limit.
     pub(super) fn evict(&mut self) {
-        while self.cached > CACHE_BYTES {
+        self.evict_while(|entries| entries.cached > CACHE_BYTES);
+    }
+
+    /// Evicts the payloads of the entries before `index`.
+    pub(super) fn evict_before(&mut self, index: u64) {
+        self.evict_while(|entries| entries.first() + (entries.evicted as u64) < index);
+    }
+
+    /// Evicts the oldest payloads while `condition` holds, as far as they are durable.
+    fn evict_while(&mut self, condition: impl Fn(&Self) -> bool) {
+        while condition(self) {
             let Some(slot) = self.slots.get_mut(self.evicted) else { return };
             if slot.location.is_none() {
                 return;

@@ -107,6 +107,22 @@ fn only_zeros_at_the_end_are_unused() {
 }
 
 #[test]
+fn evicted_entries_are_read_from_disk() {
+    let dir = temp_dir();
+    let (log, _) = open(dir.path());
+    let records: Vec<_> = (0..4).map(|index| record(index, 1, 100)).collect();
+    append(&log, records.clone());
+    for (before, cached) in [(0, 400), (3, 100), (1, 100), (9, 0)] {
+        log.evict_before(before);
+        assert_eq!(log.payloads_in_memory(), cached, "before {before}");
+        assert_eq!(read_all(&log), records);
+    }
+
+    append(&log, vec![record(4, 1, 100)]);
+    assert_eq!(log.payloads_in_memory(), 100);
+}
+
+#[test]
 fn entries_survive_reopening() {
     let (dir, records, _) = three_groups();
     let (log, found) = open(dir.path());
