@@ -155,7 +155,8 @@ impl Reflectors {
         let reflector =
             Reflector { storage, resource, updates, known: HashMap::new(), unlisted_count };
         let removed = CancellationToken::new();
-        let run = reflector.run(removed.clone());
+        // A future holds its argument twice, and there is such a task for each of a hundred kinds.
+        let run = reflector.run(removed.clone()).boxed();
         let task = tokio::spawn(self.stop.clone().run_until_cancelled_owned(run).boxed());
         self.running.push(RunningReflector { resource, removed, task });
     }
@@ -205,7 +206,7 @@ struct Reflector {
 impl Reflector {
     /// Reports changes until the resource is removed.
     async fn run(mut self, removed: CancellationToken) {
-        removed.run_until_cancelled(self.list_and_watch()).await;
+        removed.run_until_cancelled(self.list_and_watch().boxed()).await;
         // Nobody must wait for its list any longer. The informer may have been dropped.
         self.mark_listed().await.ok();
     }
