@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use pontoon_client::command::git_head::{BUILT_IN_GIT, BuiltInGit, GitHead, LOG_COMMITS_MAX};
 use pontoon_client::{client, output};
-use pontoon_container::collect_free_memory;
+use pontoon_container::{collect_free_memory, release_free_memory};
 
 /// How long a thread for blocking calls waits for the next one. When many pods start or end at
 /// once, each needs such a thread, with a stack and a heap. With tokio's ten seconds, a few calls a
@@ -45,8 +45,11 @@ pub fn main() -> ExitCode {
     pontoon_client::completion::run_if_completion(<cli::Cli as clap::CommandFactory>::command);
     // A daemon with invalid options is restarted again and again, and never sets up its log.
     logging::file::rotate_if_full();
-    let cli = cli::Cli::read();
+    let cli = read_arguments();
     hide_tokens();
+    if matches!(cli.command, cli::CliCommand::Daemon(_)) {
+        release_free_memory();
+    }
     // The built-in image's server has little load and is started often.
     let mut builder = match cli.command {
         cli::CliCommand::Hello(_) => tokio::runtime::Builder::new_current_thread(),
@@ -64,6 +67,15 @@ pub fn main() -> ExitCode {
     match result {
         Ok(code) => code,
         Err(error) => output::report_error(&error),
+    }
+}
+
+/// Parses the arguments on a thread that ends. The main thread would keep the parser's stack and
+/// heap for as long as a daemon runs.
+fn read_arguments() -> cli::Cli {
+    match std::thread::Builder::new().stack_size(THREAD_STACK_BYTES).spawn(cli::Cli::read) {
+        Ok(parser) => parser.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)),
+        Err(_no_thread_left) => cli::Cli::read(),
     }
 }
 

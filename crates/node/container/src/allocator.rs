@@ -44,6 +44,14 @@ pub fn collect_free_memory() {
     unsafe { mi_collect(false) };
 }
 
+/// Returns free memory to the kernel now, instead of seconds later. Call it between a step that has
+/// freed much, and one that allocates for good. Otherwise the second reuses the pages of the first,
+/// and a single small object can keep 64 KiB resident.
+pub fn release_free_memory() {
+    // SAFETY: it has no preconditions, also in a thread that has no heap.
+    unsafe { mi_collect(true) };
+}
+
 /// Runs before `main`, because Rust's runtime allocates before it calls that. The priority puts it
 /// before the allocator's own constructor, which would turn huge pages off for all children too.
 #[used]
@@ -104,6 +112,7 @@ mod tests {
     fn a_thread_without_a_heap_has_nothing_to_collect() {
         // These tests have another allocator.
         std::thread::spawn(collect_free_memory).join().unwrap();
+        std::thread::spawn(release_free_memory).join().unwrap();
     }
 
     #[test]

@@ -27,7 +27,7 @@ mod seccomp;
 pub mod shim;
 pub mod spec;
 
-pub use allocator::collect_free_memory;
+pub use allocator::{collect_free_memory, release_free_memory};
 pub use cgroup::{
     BlockIo, CgroupCapacity, CounterReader, Counters, MemoryUse, Throttling, join_parent_cgroup,
     limit_parent_cgroup,

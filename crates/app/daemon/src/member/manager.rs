@@ -423,6 +423,8 @@ async fn open_store(
     // Opened on the store's runtime, which then runs all of its tasks.
     let opened = threads.handle().spawn(Store::open(store, transport)).await;
     let opened = opened.map_err(|e| RpcError::internal(&e))?;
+    // Recovery has read whole segments of the log.
+    pontoon_container::release_free_memory();
     if let Err(damage @ (OpenError::Damaged { .. } | OpenError::Gap { .. })) = &opened {
         let (config, membership) = (config.clone(), membership.clone());
         let recovery = pontoon_blocking::spawn(move || Recovery::of_store(&config, &membership));
