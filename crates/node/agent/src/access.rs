@@ -242,10 +242,24 @@ impl Agent {
     /// # Errors
     /// While some pods have not been recovered, or when a record cannot be read.
     pub fn layers_in_use(&self) -> Result<HashSet<PathBuf>, InUseError> {
+        self.layers_with(recorded_layers)
+    }
+
+    /// The same without parsing every pod's record. It may lack the layers of a pod that is just
+    /// starting, so it must not decide what is deleted.
+    pub(crate) fn layers_of_known_containers(&self) -> Result<HashSet<PathBuf>, InUseError> {
+        self.layers_with(|data_dir| Ok(kept::layers(data_dir)?))
+    }
+
+    /// The layers of pods and verification containers, and those that `read_disk` finds.
+    fn layers_with(
+        &self,
+        read_disk: fn(&Path) -> Result<HashSet<PathBuf>, InUseError>,
+    ) -> Result<HashSet<PathBuf>, InUseError> {
         if !self.has_adopted() {
             return Err(InUseError::Recovering);
         }
-        let mut layers = recorded_layers(&self.config().data_dir)?;
+        let mut layers = read_disk(&self.config().data_dir)?;
         layers.extend(self.pod_snapshots().into_iter().flat_map(|snapshot| snapshot.layers));
         layers.extend(self.verification_layers().in_use());
         Ok(layers)

@@ -1,6 +1,7 @@
 //! Facts about the machine, read from the kernel and `/etc`.
 
-use std::fs;
+use std::fs::{self, File};
+use std::io::Read;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
@@ -10,6 +11,8 @@ use rustix::fs::StatVfs;
 
 /// The inode of the initial PID namespace (`PROC_PID_INIT_INO`).
 const INITIAL_PID_NAMESPACE: u64 = 0xefff_fffc;
+/// Enough for most files in `/proc`.
+const TEXT_BYTES: usize = 4096;
 
 /// Facts about the machine at one moment.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -98,9 +101,12 @@ impl Facts {
     }
 }
 
-/// The content of a small file; empty if it cannot be read.
+/// The content of a small file; empty if it cannot be read. The kernel's files report no size, so
+/// `fs::read_to_string` would ask for it in vain, and read them in many small parts.
 pub(crate) fn text(path: &str) -> String {
-    fs::read_to_string(path).unwrap_or_default().trim().to_owned()
+    let mut text = String::with_capacity(TEXT_BYTES);
+    let read = File::open(path).and_then(|file| file.take(u64::MAX).read_to_string(&mut text));
+    read.map(|_| text.trim().to_owned()).unwrap_or_default()
 }
 
 /// The boot id, which changes with every boot. If a system container such as LXC's reboots, its

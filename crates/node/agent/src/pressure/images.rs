@@ -44,7 +44,7 @@ impl ImageGc {
     /// Records which images are in use, and removes layers and images that are due.
     pub(super) async fn collect(&mut self, agent: &Agent) -> Result<(), ImageError> {
         // Nothing is removed before all pods are recovered.
-        let Ok(in_use) = agent.layers_in_use() else { return Ok(()) };
+        let Ok(in_use) = agent.layers_of_known_containers() else { return Ok(()) };
         let now = Timestamp::now();
         let store = agent.images();
         let images: Vec<_> = store.images().into_iter().filter(|i| i.can_be_pulled()).collect();
