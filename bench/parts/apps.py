@@ -44,6 +44,7 @@ BLOG = """
     environment:
       {{WORDPRESS_DB_HOST: db, WORDPRESS_DB_USER: wordpress, WORDPRESS_DB_PASSWORD: secret}}
     volumes: ["site:/var/www/html"]
+    depends_on: {{db: {{condition: service_healthy}}}}
   db:
     image: mariadb:11.8
     environment:
@@ -52,6 +53,11 @@ BLOG = """
       MARIADB_USER: wordpress
       MARIADB_PASSWORD: secret
     volumes: ["db:/var/lib/mysql"]
+    # Only for the start: WordPress returns 500 until MariaDB is ready, which fails the deploy.
+    healthcheck:
+      test: [CMD, healthcheck.sh, --connect, --innodb_initialized]
+      interval: 24h
+      start_period: 2m
 volumes: {{site: {{}}, db: {{}}}}
 """
 SITE = """
