@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use futures::FutureExt;
 use futures::future::BoxFuture;
 use http::header::{CONNECTION, UPGRADE};
 use http::{HeaderValue, Method, Request, Response, StatusCode};
@@ -18,10 +19,20 @@ const UPGRADE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Serves the stream in a task, which ends when the manager stops or the user's access is revoked.
 pub(crate) fn accept<T: Send + 'static>(
-    mut request: Request<Body>,
+    request: Request<Body>,
     protocol: &'static str,
     stop: &CancellationToken,
     serve: impl FnOnce(BoxedStream) -> BoxFuture<'static, T> + Send + 'static,
+) -> Result<Response<Body>, RpcError> {
+    accept_boxed(request, protocol, stop, Box::new(move |stream| serve(stream).map(drop).boxed()))
+}
+
+/// Not generic, so that its task is compiled only once.
+fn accept_boxed(
+    mut request: Request<Body>,
+    protocol: &'static str,
+    stop: &CancellationToken,
+    serve: Box<dyn FnOnce(BoxedStream) -> BoxFuture<'static, ()> + Send>,
 ) -> Result<Response<Body>, RpcError> {
     let (websocket, response) = negotiate(&request, protocol)?;
     let upgrade = request.extensions_mut().remove::<OnUpgrade>();

@@ -125,6 +125,13 @@ fn in_thread<T: Send>(
     name: &str,
     f: impl FnOnce() -> io::Result<T> + Send,
 ) -> Result<io::Result<T>> {
+    let mut result = None;
+    run_thread(what, name, Box::new(|| result = Some(f())))?;
+    Ok(result.expect("the thread has ended without a panic"))
+}
+
+/// Not generic, so that the code of a thread is compiled only once.
+fn run_thread(what: &'static str, name: &str, f: Box<dyn FnOnce() + Send + '_>) -> Result<()> {
     thread::scope(|scope| {
         let thread = thread::Builder::new()
             .name("netns".to_owned())
