@@ -21,8 +21,9 @@ use crate::objects::Objects;
 use crate::options::{Patch, WriteOptions, WrittenPart};
 use crate::ownership::{Ownership, StoredVersion};
 use crate::scale::check_scale;
-use crate::update::check_subresource;
-use crate::writer::{Decision, FirstVersion};
+use crate::status::with_patched_status;
+use crate::update::{check_subresource, is_plain_status};
+use crate::writer::{Decision, FirstVersion, ObjectWrite};
 
 impl Objects {
     /// Patches an object, its status or its scale, or applies a configuration to it. Retries after
@@ -67,6 +68,12 @@ impl Objects {
         chain.kind.check_patch(patch)?;
         let decide = move |current: Object| -> Decision<'_> {
             Box::pin(async move {
+                if let Patch::Merge(patch) = patch
+                    && is_plain_status(chain)
+                    && let Some(patched) = with_patched_status(chain, &current, patch)?
+                {
+                    return Ok(ObjectWrite::Replace(patched));
+                }
                 let new = patched_version(chain, &current, patch)?;
                 next_version(self.allocator(), chain, &current, new).await
             })

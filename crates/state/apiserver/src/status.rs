@@ -1,17 +1,50 @@
 //! Replaces the status of an object without decoding the rest. Most writes are reports of nodes
-//! about their pods, whose specification and metadata are far longer than the status.
+//! about their pods, and of controllers about workloads. The specification and metadata of both
+//! are far longer than the status.
 
 use pontoon_model::managed_fields::after_update;
 use pontoon_model::object::Object;
 use pontoon_model::status::Status;
-use pontoon_model::{quantity, validate};
+use pontoon_model::{patch, quantity, validate};
 use serde_json::Value;
 
+use crate::admission::chain::Chain;
 use crate::clock;
-use crate::error::{object_error, type_error};
+use crate::error::{object_error, patch_error, type_error};
 use crate::merge::check_identity;
-use crate::options::{WriteOptions, WrittenPart};
+use crate::options::{FieldValidation, WriteOptions, WrittenPart};
 use crate::ownership::writer;
+
+/// The object after a merge patch of its status; see [`replace_status`]. Also `None` if the whole
+/// object is needed to check the patch.
+pub(crate) fn with_patched_status(
+    chain: &Chain<'_>,
+    current: &Object,
+    patch: &Value,
+) -> Result<Option<Object>, Status> {
+    // Strict validation accepts the unknown fields that the stored object has.
+    if chain.options.field_validation == FieldValidation::Strict || !has_only_status(patch) {
+        return Ok(None);
+    }
+    let status = current.edit().and_then(|edit| edit.get(&["status"]));
+    let mut body = only_status(status.map_err(|e| object_error(&e))?);
+    patch::merge(&mut body, patch).map_err(|e| patch_error(&e))?;
+    chain.decode(&mut body, None)?;
+    with_status(current, &body, chain.options)
+}
+
+/// Whether a merge patch has nothing but a status and preconditions.
+fn has_only_status(patch: &Value) -> bool {
+    let is_precondition = |(name, value): (&String, &Value)| {
+        matches!(name.as_str(), "resourceVersion" | "uid") && value.is_string()
+    };
+    let is_allowed = |(name, value): (&String, &Value)| match (name.as_str(), value) {
+        ("status", Value::Object(_)) => true,
+        ("metadata", Value::Object(members)) => members.iter().all(is_precondition),
+        _ => false,
+    };
+    patch.get("status").is_some() && patch.as_object().is_some_and(|all| all.iter().all(is_allowed))
+}
 
 /// The object with the status in `body`, which has no `managedFields`; see [`replace_status`].
 pub(crate) fn with_status(
@@ -68,7 +101,7 @@ pub(crate) fn only_status(status: Option<Value>) -> Value {
 #[cfg(test)]
 mod tests {
     use pontoon_model::managed_fields::differ_only_in_times;
-    use pontoon_model::resource::{NODES, PODS};
+    use pontoon_model::resource::{DEPLOYMENTS, NODES, PODS, REPLICA_SETS};
     use serde_json::json;
 
     use super::*;
@@ -76,7 +109,9 @@ mod tests {
     use crate::next_version::{NewVersion, next_version};
     use crate::object_ref::ObjectRef;
     use crate::objects::Objects;
+    use crate::options::Patch;
     use crate::ownership::{Ownership, StoredVersion};
+    use crate::patch::patched_version;
     use crate::tests::fixture;
     use crate::writer::ObjectWrite;
 
@@ -90,6 +125,25 @@ mod tests {
         let (target, sub) = (ObjectRef::of(current), WrittenPart::Status);
         let chain = objects.chain(target, Operation::Update, sub, &options).unwrap();
         let write = next_version(objects.allocator(), &chain, current, new).await.unwrap();
+        assert_same(&edited, write);
+        edited
+    }
+
+    /// The same for a merge patch.
+    async fn patch_status(objects: &Objects, current: &Object, status: Value) -> Object {
+        let version = current.meta.resource_version.to_string();
+        let patch = json!({"metadata": {"resourceVersion": version}, "status": status});
+        let options = WriteOptions::by("controller");
+        let (target, sub) = (ObjectRef::of(current), WrittenPart::Status);
+        let chain = objects.chain(target, Operation::Update, sub, &options).unwrap();
+        let edited = with_patched_status(&chain, current, &patch).unwrap().unwrap();
+        let new = patched_version(&chain, current, &Patch::Merge(patch)).unwrap();
+        let write = next_version(objects.allocator(), &chain, current, new).await.unwrap();
+        assert_same(&edited, write);
+        edited
+    }
+
+    fn assert_same(edited: &Object, write: ObjectWrite) {
         let ObjectWrite::Put(value, managed_fields, _) = write else { panic!("it is not deleted") };
         let (edited_value, edited_fields) = edited.value_and_managed_fields().unwrap();
         assert_eq!(edited_value, value);
@@ -97,7 +151,50 @@ mod tests {
         if let (Some(edited), Some(decoded)) = (&edited_fields, &managed_fields) {
             assert!(differ_only_in_times(edited, decoded), "{edited}\n{decoded}");
         }
-        edited
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_status_is_patched_as_if_the_object_were_decoded() {
+        let fixture = fixture().await;
+        let labels = json!({"app": "a"});
+        let pod = json!({"containers": [{"name": "c", "image": "i"}]});
+        let template = json!({"metadata": {"labels": labels}, "spec": pod});
+        let spec = json!({"selector": {"matchLabels": labels}, "template": template});
+        let condition = json!({
+            "type": "Available", "status": "True", "reason": null,
+            "lastTransitionTime": "2026-01-01T01:00:00.5+01:00",
+        });
+        for resource in [DEPLOYMENTS, REPLICA_SETS] {
+            for options in [WriteOptions::default(), WriteOptions::by("client")] {
+                let body = json!({"metadata": {"generateName": "a"}, "spec": spec});
+                let created = fixture.create(resource, Some("default"), body, &options).await;
+                let first = json!({"replicas": 2, "readyReplicas": 2, "conditions": [condition]});
+                let first = patch_status(&fixture, &created.unwrap(), first).await;
+                let second = patch_status(&fixture, &first, json!({"readyReplicas": null})).await;
+                assert_ne!(second, first);
+                let third = patch_status(&fixture, &second, json!({"replicas": 2})).await;
+                assert_eq!(third, second, "nothing changes");
+            }
+        }
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_patch_of_the_status_is_checked() {
+        let fixture = fixture().await;
+        let (sub, options) = (WrittenPart::Status, WriteOptions::default());
+        fixture.create(NODES, None, json!({"metadata": {"name": "n"}}), &options).await.unwrap();
+        let running = json!({"phase": "Running"});
+        for (patch, code) in [
+            (json!({"metadata": {"resourceVersion": "999999"}, "status": running}), Some(409)),
+            (json!({"metadata": {"uid": "other"}, "status": running}), Some(409)),
+            (json!({"metadata": {"name": "other"}, "status": running}), Some(400)),
+            (json!({"status": {"phase": 1}}), Some(400)),
+            (json!({"status": running}), None),
+        ] {
+            let patch = Patch::Merge(patch);
+            let result = fixture.patch(NODES, None, "n", &patch, sub, &options).await;
+            assert_eq!(result.err().map(|status| status.code), code);
+        }
     }
 
     #[tokio::test(flavor = "multi_thread")]

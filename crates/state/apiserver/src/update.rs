@@ -124,7 +124,7 @@ impl Objects {
 }
 
 /// Whether the write replaces a status that neither the kind nor a plugin looks at.
-fn is_plain_status(chain: &Chain<'_>) -> bool {
+pub(crate) fn is_plain_status(chain: &Chain<'_>) -> bool {
     chain.sub == WrittenPart::Status && chain.kind.has_plain_status() && !chain.is_intercepted()
 }
 
