@@ -48,6 +48,7 @@ pub struct CachedObject {
     /// An `Arc<K>` of a kind that `cached!` doesn't list. `None` if it can't be decoded.
     decoded_later: OnceLock<Option<Arc<dyn Any + Send + Sync>>>,
     shared_json: OnceLock<Option<Arc<RawValue>>>,
+    spec_digest: OnceLock<u64>,
 }
 
 impl CachedObject {
@@ -63,6 +64,7 @@ impl CachedObject {
             decoded,
             decoded_later: OnceLock::new(),
             shared_json: OnceLock::new(),
+            spec_digest: OnceLock::new(),
         }
     }
 
@@ -72,13 +74,20 @@ impl CachedObject {
     }
 
     /// The same as [`CachedObject::read`] for a later version of this object, but faster for pods,
-    /// and for a route with a new status.
+    /// and for a route with a new status. The same generation keeps its [digest](Self::spec_digest).
     pub fn read_update(&self, key: &Key, object: Object) -> Result<Self, InvalidObject> {
         let (old, new) = (self.meta(), &object.meta);
-        if self.gateway().is_some() && (&old.uid, old.generation) == (&new.uid, new.generation) {
+        let is_same_generation = (&old.uid, old.generation) == (&new.uid, new.generation);
+        if self.gateway().is_some() && is_same_generation {
             return Ok(Self::new(object, self.decoded.clone()));
         }
-        let Some(old) = self.get::<Pod>() else { return Self::read(key, object) };
+        let Some(old) = self.get::<Pod>() else {
+            let mut entry = Self::read(key, object)?;
+            if is_same_generation {
+                entry.spec_digest = self.spec_digest.clone();
+            }
+            return Ok(entry);
+        };
         let pod = object.typed_pod(&self.object, old).map(Arc::new);
         let pod = pod.map_err(|source| InvalidObject { key: key.clone(), source })?;
         Ok(Self::new(object, Decoded::Pod(pod)))
@@ -145,6 +154,12 @@ impl CachedObject {
         encode: impl FnOnce(&Self) -> Option<Arc<RawValue>>,
     ) -> Option<Arc<RawValue>> {
         self.shared_json.get_or_init(|| encode(self)).clone()
+    }
+
+    /// A digest of the specification of an object that has a generation, computed on first use. All
+    /// callers must compute it in the same way.
+    pub fn spec_digest(&self, compute: impl FnOnce(&Self) -> u64) -> u64 {
+        *self.spec_digest.get_or_init(|| compute(self))
     }
 
     /// Whether another version of the object has the same specification.
@@ -258,4 +273,35 @@ cached! {
     ResourceQuota,
     TaskRecord,
     PostgresPair,
+}
+
+#[cfg(test)]
+mod tests {
+    use pontoon_model::resource::REPLICA_SETS;
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_digest_is_computed_once_for_each_generation() {
+        let key = Key::new(REPLICA_SETS, Some("n"), "a");
+        let version = |uid: &str, generation: i64| {
+            let meta = json!({"namespace": "n", "name": "a", "uid": uid, "generation": generation});
+            let set = json!({"metadata": meta, "spec": {"selector": {}}});
+            Object::from_value(REPLICA_SETS, set, 1).unwrap()
+        };
+        let mut entry = CachedObject::read(&key, version("u", 1)).unwrap();
+        let mut computed = 0;
+
+        let digests =
+            [("u", 1), ("u", 1), ("u", 2), ("u", 2), ("v", 2)].map(|(uid, generation)| {
+                entry = entry.read_update(&key, version(uid, generation)).unwrap();
+                entry.spec_digest(|_| {
+                    computed += 1;
+                    computed
+                })
+            });
+
+        assert_eq!(digests, [1, 1, 2, 2, 3]);
+    }
 }

@@ -94,7 +94,7 @@ pub(crate) fn reconcile(now: Timestamp, key: &Key, cache: &Cache) -> Plan {
             return plan;
         }
     }
-    let swarm_update = SwarmUpdate::of(&set.metadata, &template);
+    let swarm_update = SwarmUpdate::of(&set.metadata, || &template);
     if let Some(update) = &swarm_update {
         pod_template::set_update_order(&mut template, update.stops_first());
     }

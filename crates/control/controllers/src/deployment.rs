@@ -103,7 +103,7 @@ pub(crate) fn reconcile(now: Timestamp, key: &Key, cache: &Cache) -> Plan {
     // A plan patches an object only once: if it changes the annotations of a ReplicaSet, the next
     // plan scales it.
     if rollout.plan.is_empty() {
-        let is_complete = match SwarmUpdate::of(&deployment.metadata, &rollout.template) {
+        let is_complete = match SwarmUpdate::of(&deployment.metadata, || rollout.template()) {
             Some(swarm_update) => slotted::step(&mut rollout, swarm_update),
             None => {
                 update(&mut rollout);

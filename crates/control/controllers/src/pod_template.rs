@@ -72,12 +72,19 @@ pub(crate) fn normalized(template: &Value) -> Value {
 
 /// Whether two templates create equal pods, also if versions with other defaults have stored them.
 pub(crate) fn is_equivalent(a: &Value, b: &Value) -> bool {
-    let completed = |template: &Value| {
-        let mut template = normalized(template);
-        template.get_mut("spec").into_iter().for_each(defaults::complete_template_spec);
-        template
-    };
     completed(a) == completed(b)
+}
+
+/// A number that two workloads share if their templates are [equivalent](is_equivalent). The cache
+/// remembers it: a Deployment compares templates after every change of one of its pods.
+pub(crate) fn digest(workload: &CachedObject) -> u64 {
+    workload.spec_digest(|workload| json_hash(&completed(&of_workload(workload))))
+}
+
+fn completed(template: &Value) -> Value {
+    let mut template = normalized(template);
+    template.get_mut("spec").into_iter().for_each(defaults::complete_template_spec);
+    template
 }
 
 /// The hash of a template. Names contain it, so each time one is taken (`status.collisionCount` of

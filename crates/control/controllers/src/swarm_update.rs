@@ -41,7 +41,7 @@ pub(crate) enum UpdateFailureAction {
 
 impl SwarmUpdate {
     /// The update of a workload with this pod template; `None` if it is not updated as in Swarm.
-    pub(crate) fn of(meta: &ObjectMeta, template: &Value) -> Option<Self> {
+    pub(crate) fn of<'t>(meta: &ObjectMeta, template: impl FnOnce() -> &'t Value) -> Option<Self> {
         let annotations = meta.annotations.as_ref();
         let policy: UpdatePolicy = docker::annotation(annotations, ANNOTATION_UPDATE)?;
         let status: Option<UpdateStatus> =
@@ -49,7 +49,7 @@ impl SwarmUpdate {
         let is_rollback = status.as_ref().is_some_and(|status| is_rollback(status.state));
         let config = if is_rollback { policy.rollback } else { policy.update };
         let no_collisions = 0;
-        let hash = pod_template::hash(template, no_collisions);
+        let hash = pod_template::hash(template(), no_collisions);
         Some(Self {
             config: config.unwrap_or_default(),
             status,

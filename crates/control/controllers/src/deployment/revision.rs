@@ -78,11 +78,11 @@ impl Rollout<'_> {
     /// Adds the placement of a Docker service to the patch of the new ReplicaSet, if it has
     /// changed. That alone makes no new revision, but the next pods must have it.
     fn add_placement(&self, new: &OwnedReplicaSet, patch: &mut Value) {
-        let template = new.rs.spec.template.as_ref().and_then(|t| t.metadata.as_ref());
-        let annotations = template.and_then(|meta| meta.annotations.as_ref());
-        let recorded = annotations.and_then(|all| all.get(ANNOTATION_PLACEMENT));
-        let placement = &self.template["metadata"]["annotations"][ANNOTATION_PLACEMENT];
-        if recorded.map(String::as_str) != placement.as_str() {
+        let templates = [new.rs.spec.template.as_ref(), Some(&self.spec.template)];
+        let [recorded, placement] = templates.map(|template| {
+            template?.metadata.as_ref()?.annotations.as_ref()?.get(ANNOTATION_PLACEMENT)
+        });
+        if recorded != placement {
             let annotations = json!({ANNOTATION_PLACEMENT: placement});
             patch["spec"]["template"]["metadata"]["annotations"] = annotations;
         }
@@ -127,7 +127,7 @@ impl Rollout<'_> {
     ) {
         let status = self.deployment.status.as_ref();
         let collisions = status.and_then(|s| s.collision_count).unwrap_or(0);
-        let hash = pod_template::hash(&self.template, collisions);
+        let hash = pod_template::hash(self.template(), collisions);
         let template_hash = generated_name::hash_text(&hash, pod_template::HASH_LENGTH);
         let name = format!("{}-{template_hash}", self.key.name);
         let key = Key::new(resource::REPLICA_SETS, self.key.namespace.as_deref(), &name);
@@ -163,7 +163,7 @@ impl Rollout<'_> {
         replicas: i32,
         revision: i64,
     ) -> Value {
-        let mut template = self.template.clone();
+        let mut template = self.template().clone();
         pod_template::add_labels(
             &mut template,
             &BTreeMap::from([(LABEL_POD_TEMPLATE_HASH, template_hash)]),

@@ -1,5 +1,6 @@
 //! [`Rollout`]: a Deployment with its ReplicaSets, and the plan that the other modules add to.
 
+use std::cell::OnceCell;
 use std::sync::Arc;
 
 use jiff::Timestamp;
@@ -79,8 +80,8 @@ pub(super) struct Rollout<'a> {
     pub(super) deployment: &'a Deployment,
     pub(super) spec: &'a DeploymentSpec,
     pub(super) bounds: RolloutBounds,
-    /// The Deployment's pod template.
-    pub(super) template: Value,
+    /// See [`Rollout::template`].
+    template: OnceCell<Value>,
     /// The ReplicaSet with the current template; `None` until it is created.
     pub(super) new: Option<OwnedReplicaSet>,
     /// The other ReplicaSets, oldest first.
@@ -106,11 +107,9 @@ impl<'a> Rollout<'a> {
         let mut old: Vec<OwnedReplicaSet> =
             sets.into_iter().map(|rs| OwnedReplicaSet::of(cache, rs, now)).collect();
         old.sort_by(|a, b| a.creation_order().cmp(&b.creation_order()));
-        let template = cache.entry(key).map(|e| pod_template::of_workload(e)).unwrap_or_default();
-        let is_current = |set: &OwnedReplicaSet| {
-            let set_template = cache.entry(&set.key).map(|e| pod_template::of_workload(e));
-            set_template.is_some_and(|t| pod_template::is_equivalent(&t, &template))
-        };
+        let digest = |key: &Key| cache.entry(key).map(|entry| pod_template::digest(entry));
+        let current = digest(key);
+        let is_current = |set: &OwnedReplicaSet| current.is_some() && digest(&set.key) == current;
         // If several ReplicaSets have the current template, the oldest is the new one, so that the
         // choice does not change.
         let new = old.iter().position(is_current).map(|index| old.remove(index));
@@ -124,13 +123,21 @@ impl<'a> Rollout<'a> {
             deployment,
             spec,
             bounds,
-            template,
+            template: OnceCell::new(),
             new,
             old,
             plan,
             regarding,
             patches_deployment: false,
         }
+    }
+
+    /// The Deployment's pod template. Most plans don't need it.
+    pub(super) fn template(&self) -> &Value {
+        self.template.get_or_init(|| {
+            let entry = self.cache.entry(self.key);
+            entry.map(|entry| pod_template::of_workload(entry)).unwrap_or_default()
+        })
     }
 
     /// All ReplicaSets, oldest first, the new one last.

@@ -293,7 +293,7 @@ impl<'r, 'a> SlottedRollout<'r, 'a> {
     /// the parallelism of an update, and their ReplicaSet creates them on other nodes. The others
     /// get it: for the scheduler if they wait for a node, and else for the constraint enforcer.
     fn apply_placement(&mut self) {
-        let (cache, template) = (self.rollout.cache, &self.rollout.template);
+        let (cache, template) = (self.rollout.cache, self.rollout.template());
         let constraints = NodeConstraints::of(template);
         let is_misplaced = |pod: &Pod| {
             let node: Option<&Arc<Node>> = pod.node_name().and_then(|node| cache.node(node));
