@@ -20,6 +20,7 @@ use crate::recent_changes::{self, RecentEntries};
 use crate::route_errors::{self, RouteErrors};
 use crate::source::{Reports, Source};
 use crate::tables::Tables;
+use crate::unread::UnreadChanges;
 
 /// The shortest pause between two rounds. After a long round it is twice as long as that.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -45,17 +46,15 @@ pub struct Inbox {
     pub requests: u64,
 }
 
-impl Inbox {
-    /// Takes the changes that wait. Returns false if some were missed.
-    fn drain(&mut self, changes: &mut broadcast::Receiver<Arc<CacheChange>>) -> bool {
-        for _ in 0..changes.len() {
-            match changes.try_recv() {
-                Ok(change) => self.changes.push(change),
-                Err(error) => return error == TryRecvError::Empty,
-            }
+/// Takes the changes that wait. Returns false if some were missed.
+fn drain(changes: &mut broadcast::Receiver<Arc<CacheChange>>, unread: &mut UnreadChanges) -> bool {
+    for _ in 0..changes.len() {
+        match changes.try_recv() {
+            Ok(change) => unread.push(change),
+            Err(error) => return error == TryRecvError::Empty,
         }
-        true
     }
+    true
 }
 
 /// Brings the index up to date. The view is locked for a step at a time.
@@ -164,6 +163,7 @@ async fn follow(
     };
     let mut inbox =
         Inbox { changes: objects.into_iter().map(Arc::new).collect(), ..Inbox::default() };
+    let mut unread = UnreadChanges::default();
     let mut is_first = true;
     let mut reports_due = tokio::time::Instant::now();
     loop {
@@ -173,7 +173,8 @@ async fn follow(
             inbox.reports = Some(source.reports().await);
             reports_due = now + REPORTS_INTERVAL;
         }
-        let mut has_missed = !inbox.drain(&mut changes);
+        let mut has_missed = !drain(&mut changes, &mut unread);
+        inbox.changes.extend(unread.take());
 
         inbox.history = samples.history.borrow().clone();
         index.note_counters(&samples.hosts.borrow());
@@ -184,7 +185,7 @@ async fn follow(
             tokio::select! {
                 done = &mut round => break done,
                 change = changes.recv(), if !has_missed => match change {
-                    Ok(change) if inbox.changes.len() < WAITING_MAX => inbox.changes.push(change),
+                    Ok(change) if unread.len() < WAITING_MAX => unread.push(change),
                     Ok(_) | Err(RecvError::Lagged(_) | RecvError::Closed) => has_missed = true,
                 },
                 Some(warning) = warnings.recv(), if inbox.warnings.len() < WARNINGS_MAX => {

@@ -30,6 +30,7 @@ pub mod row;
 mod shared;
 mod source;
 pub mod tables;
+mod unread;
 pub mod words;
 
 pub use demand::Need;

@@ -52,7 +52,7 @@ pub(crate) fn rows(context: &Context, list: List, key: &Key, entry: &CachedObjec
 }
 
 /// Marks the rows that read a changed object from the cache. Those that read other rows are marked
-/// when these change.
+/// when these change. For some kinds, a change has [only the last status](crate::unread).
 pub(crate) fn mark_dependents(
     change: &CacheChange,
     cache: &Cache,
