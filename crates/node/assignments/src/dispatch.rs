@@ -242,7 +242,7 @@ impl NodeWatch {
     }
 
     async fn send_records(&mut self) -> Result<(), Ended> {
-        let events = self.records.events(&self.source.shared.nodes)?;
+        let events = self.records.events(&self.source.shared.nodes, self.decompresses)?;
         self.send_all(events).await
     }
 

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use pontoon_cluster::known_nodes::{KnownNode, ManagerAddress};
 use pontoon_cluster::records::{NodeRecord, manager_addresses, tunnel_peers};
 
+use crate::compressed::shared_lines;
 use crate::encode::encoded;
 use crate::{AssignmentEvent, NodeListChange};
 
@@ -25,6 +26,8 @@ pub(crate) struct NodeList {
     changes: VecDeque<AssignmentEvent>,
     /// `None` until a stream needs the whole list.
     whole: Option<AssignmentEvent>,
+    /// The same for nodes that decompress. Every node that reconnects gets it.
+    compressed: Option<Vec<Arc<str>>>,
 }
 
 impl NodeList {
@@ -41,6 +44,7 @@ impl NodeList {
         }
         self.generation += 1;
         self.whole = None;
+        self.compressed = None;
 
         // A node ignores the tunnel of an empty list, so no change can build on that list.
         if old.is_empty() || records.is_empty() {
@@ -57,17 +61,25 @@ impl NodeList {
     }
 
     /// The events for a node that has the generation `sent`, which this advances.
-    pub(crate) fn events(&mut self, sent: &mut Option<usize>) -> Vec<AssignmentEvent> {
+    pub(crate) fn events(
+        &mut self,
+        sent: &mut Option<usize>,
+        decompresses: bool,
+    ) -> Vec<AssignmentEvent> {
         let missed = sent.replace(self.generation).map(|sent| self.generation - sent);
         if let Some(missed) = missed.filter(|missed| *missed <= self.changes.len()) {
             return self.changes.range(self.changes.len() - missed..).cloned().collect();
         }
 
-        let whole = self.whole.get_or_insert_with(|| {
+        let whole = || {
             let nodes = self.records.iter().map(known_node).collect();
-            encoded(&AssignmentEvent::Nodes { nodes, tunnel: tunnel_peers(&self.records) })
-        });
-        vec![whole.clone()]
+            AssignmentEvent::Nodes { nodes, tunnel: tunnel_peers(&self.records) }
+        };
+        if !decompresses {
+            return vec![self.whole.get_or_insert_with(|| encoded(&whole())).clone()];
+        }
+        let lines = self.compressed.get_or_insert_with(|| shared_lines(&[whole()]));
+        lines.iter().cloned().map(AssignmentEvent::Encoded).collect()
     }
 }
 
@@ -110,6 +122,7 @@ mod tests {
     use pontoon_cluster::testing::node_record;
 
     use super::*;
+    use crate::compressed::decompress;
 
     fn grow(list: &mut NodeList, count: usize) {
         let record = |number| node_record(&format!("n{number:04}"), NodeRole::Worker);
@@ -127,11 +140,11 @@ mod tests {
     fn a_join_is_encoded_once_and_names_only_the_new_node() {
         let (mut list, mut sent) = (NodeList::default(), None);
         grow(&mut list, 100);
-        list.events(&mut sent);
+        list.events(&mut sent, false);
         grow(&mut list, 101);
 
         let [first, second, whole] =
-            [sent, sent, None].map(|mut sent| only_line(&list.events(&mut sent)));
+            [sent, sent, None].map(|mut sent| only_line(&list.events(&mut sent, false)));
         assert!(Arc::ptr_eq(&first, &second));
         assert_eq!([first, whole].map(|line| line.matches("name").count()), [1, 101]);
     }
@@ -140,10 +153,30 @@ mod tests {
     fn a_stream_that_is_far_behind_gets_the_whole_list() {
         let (mut list, mut sent) = (NodeList::default(), None);
         grow(&mut list, 1);
-        list.events(&mut sent);
+        list.events(&mut sent, false);
         (2..=CHANGES_KEPT + 2).for_each(|count| grow(&mut list, count));
 
-        assert!(only_line(&list.events(&mut sent)).starts_with(r#"{"nodes":"#));
-        assert!(list.events(&mut sent).is_empty());
+        assert!(only_line(&list.events(&mut sent, false)).starts_with(r#"{"nodes":"#));
+        assert!(list.events(&mut sent, false).is_empty());
+    }
+
+    #[test]
+    fn the_whole_list_is_compressed_once() {
+        let mut list = NodeList::default();
+        for count in [500, 501] {
+            grow(&mut list, count);
+
+            let [plain, first, second] = [false, true, true]
+                .map(|decompresses| only_line(&list.events(&mut None, decompresses)));
+
+            assert!(Arc::ptr_eq(&first, &second) && first.len() < plain.len() / 2);
+            let Ok(AssignmentEvent::Compressed(compressed)) = serde_json::from_str(&first) else {
+                panic!("the list is compressed")
+            };
+            assert_eq!(
+                serde_json::to_string(&decompress(&compressed).unwrap()[0]).unwrap(),
+                *plain
+            );
+        }
     }
 }

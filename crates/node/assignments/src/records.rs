@@ -79,7 +79,11 @@ impl RecordFeed {
     }
 
     /// The events that bring the node up to date.
-    pub(crate) fn events(&mut self, list: &Mutex<NodeList>) -> Result<Vec<AssignmentEvent>, Ended> {
+    pub(crate) fn events(
+        &mut self,
+        list: &Mutex<NodeList>,
+        decompresses: bool,
+    ) -> Result<Vec<AssignmentEvent>, Ended> {
         // Read the keys before the records, so that the records are at least as new: a removed node
         // must not get a new key. Read the records under the lock, so that the list only advances.
         let keys = self.newest.gossip_keys.borrow_and_update().clone();
@@ -97,7 +101,7 @@ impl RecordFeed {
             events
                 .push(AssignmentEvent::Managers { managers: list.managers().to_vec(), ca_bundle });
         }
-        events.extend(list.events(&mut self.sent.nodes));
+        events.extend(list.events(&mut self.sent.nodes, decompresses));
 
         // Without a role, this function is called again when the nodes' records change.
         let Some(role) = role else { return Ok(events) };
