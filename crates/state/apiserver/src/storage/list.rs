@@ -28,6 +28,10 @@ pub type DamagedObject = (Bytes, Status);
 
 const TOKEN_EXPIRED: &str = "The provided continue parameter is too old to display a consistent list result. You can start a new list without the continue parameter, or use the continue token in this response to retrieve the remainder of the results. Continuing with the provided token results in an inconsistent list - objects that were created, modified, or deleted between the time the first chunk was returned and now may show up in the list.";
 
+/// After decoding this many objects, a list lets the other tasks of its thread run. A new leader
+/// lists all pods and events, and nodes leave a manager that doesn't answer a ping in two seconds.
+pub(crate) const OBJECTS_PER_TURN: usize = 1024;
+
 impl Storage {
     /// Lists a resource in one namespace or in all.
     pub(crate) async fn list(
@@ -71,6 +75,9 @@ impl Storage {
             }
             let objects = self.decode_all(resource, &page.kvs).await?;
             for (i, (kv, object)) in page.kvs.iter().zip(objects).enumerate() {
+                if i > 0 && i.is_multiple_of(OBJECTS_PER_TURN) {
+                    tokio::task::yield_now().await;
+                }
                 pages.after = Some(kv.key.clone());
                 let object = match object {
                     Ok(object) => object,

@@ -6,7 +6,7 @@ use serde_json::json;
 
 use super::{ObjectsFixture, fixture, pod};
 use crate::options::{DeleteOptions, ListOptions, VersionMatch};
-use crate::storage::list::List;
+use crate::storage::list::{List, OBJECTS_PER_TURN};
 
 async fn create_ten_config_maps(fixture: &ObjectsFixture) {
     for i in 0..10 {
@@ -18,6 +18,29 @@ async fn create_ten_config_maps(fixture: &ObjectsFixture) {
 
 fn names(list: &List) -> Vec<&str> {
     list.items.iter().map(|o| o.meta.name.as_str()).collect()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_long_list_lets_other_tasks_run() {
+    let fixture = fixture().await;
+    let turns = 5;
+    let put = |number: usize| {
+        let name = format!("c{number}");
+        let body = json!({"metadata": {"namespace": "long", "name": name}});
+        fixture.store().put(CONFIG_MAPS.key(Some("long"), &name), body.to_string())
+    };
+    futures::future::try_join_all((0..turns * OBJECTS_PER_TURN).map(put)).await.unwrap();
+
+    let options = ListOptions::default();
+    let mut listing = std::pin::pin!(fixture.list(CONFIG_MAPS, Some("long"), &options));
+    let mut polls = 0;
+    let counting = std::future::poll_fn(|context| {
+        polls += 1;
+        listing.as_mut().poll(context)
+    });
+
+    assert_eq!(counting.await.unwrap().items.len(), turns * OBJECTS_PER_TURN);
+    assert!(polls >= turns, "{polls}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
