@@ -40,6 +40,9 @@ pub(crate) const ANNOTATION: &str = pontoon_model::names::ANNOTATION_COPIES;
 /// has a schedule.
 const CHECK_INTERVAL: Duration = Duration::from_secs(30);
 const REVIEW_INTERVAL: Duration = Duration::from_secs(10 * 60);
+/// A new leader postpones its first review by this time for every hundred nodes. The review opens a
+/// connection to each, and would compete with those that have lost their manager.
+const FIRST_REVIEW_DELAY: Duration = Duration::from_secs(2);
 /// The most copies at the same time.
 const COPIES_MAX: usize = 4;
 /// The pause after a failed copy, before the next copy to the same node.
@@ -134,6 +137,8 @@ impl Schedules {
         interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut job = PeriodicJob::register("copy-schedules");
         let mut needs_review = false;
+        let hundreds = u32::try_from(self.coordinator.live_nodes().len() / 100).unwrap_or(u32::MAX);
+        let first_review = Instant::now() + REVIEW_INTERVAL.min(FIRST_REVIEW_DELAY * hundreds);
         loop {
             if self.running.is_empty() && !needs_review {
                 job.mark_idle();
@@ -158,7 +163,8 @@ impl Schedules {
                 }
             }
             let scheduled = self.scheduled_sets();
-            let is_due = self.reviewed_at.is_none_or(|at| at.elapsed() >= REVIEW_INTERVAL);
+            let is_due =
+                Instant::now() >= self.reviewed_at.map_or(first_review, |at| at + REVIEW_INTERVAL);
             let has_returned = self.note_recovered_nodes();
             if scheduled.is_empty() && self.reported.is_empty() && !is_due && !has_returned {
                 continue;
