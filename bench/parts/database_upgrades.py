@@ -9,11 +9,19 @@ import time
 from shop import STACK, Shop
 
 # The start of each line that an upgrade prints.
-STEPS = ("creating", "checking", "restarting", "copying", "comparing", "switching", "allowing")
+STEPS = ("creating", "checking", "testing", "copying", "restarting", "running", "switching", "allowing")
 # Four of these rows fill a page, and they are too short to be compressed.
 ROWS_PER_GB = 10**9 // 2048
 FILL = "insert into bulk select n, repeat(md5(n::text), 59) from generate_series(1, {rows}) as n"
 CHECKSUM = "select count(*), sum(hashtext(id || body)) from bulk"
+# The app tries to write all the time.
+LONGEST_PAUSE = """
+select extract(epoch from max(pause))
+from (select written - lag(written) over (order by written) as pause from orders) as pauses
+"""
+# The image of version 17 is a later release than that of 18, whose pg_upgrade rejects the option
+# `pg_attver` that it gives each column.
+DROP_COLUMN_OPTIONS = "update pg_attribute set attoptions = null where attrelid >= 16384"
 
 
 def major_version(shop: Shop) -> int:
@@ -21,6 +29,7 @@ def major_version(shop: Shop) -> int:
 
 
 def start_upgrade(shop: Shop) -> subprocess.Popen[str]:
+    shop.sql("set role none", DROP_COLUMN_OPTIONS)
     command = [shop.cluster.program, "--run-dir", str(shop.cluster.run_dir(shop.manager))]
     command += ["db", "upgrade", "18", *STACK, "--yes"]
     return subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
@@ -78,6 +87,11 @@ def with_much_data(shop: Shop, gigabytes: float) -> bool:
     )
     size = int(shop.sql("select pg_database_size(current_database())"))
     checksum = shop.sql(CHECKSUM)
+    shop.sql(
+        "alter table orders add written timestamptz",
+        "alter table orders alter written set default clock_timestamp()",
+    )
+    shop.wait_for_a_write()
     since = len(shop.acknowledged())
 
     started = time.monotonic()
@@ -87,6 +101,7 @@ def with_much_data(shop: Shop, gigabytes: float) -> bool:
             print(f"{time.monotonic() - started:5.0f} s  {line}", end="")
 
     is_right = has_every_write(shop, since, f"{size / 10**9:.1f} GB")
+    print(f"Writes were blocked for {float(shop.sql(LONGEST_PAUSE)):.1f} s.")
     is_same = shop.sql(CHECKSUM) == checksum
     print(f"The large table is {'unchanged' if is_same else 'DIFFERENT'}.")
     return is_right and is_same and major_version(shop) == 18

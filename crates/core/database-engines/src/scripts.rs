@@ -37,6 +37,8 @@ pub enum Script {
     Copy,
     /// Only PostgreSQL has this.
     Upgrade,
+    /// Upgrades with `pg_upgrade`. Only PostgreSQL has this.
+    Convert,
     /// Loads the dump of a backup.
     Restore,
 }
@@ -64,7 +66,11 @@ fn plain_tool_command(engine: DatabaseEngine, tool: Tool) -> Vec<String> {
 /// The command with which a manager calls a function.
 #[must_use]
 pub fn manager_command(engine: DatabaseEngine, script: Script, function: &str) -> Vec<String> {
-    command(engine, script, READ_ADMIN, function)
+    let mut command = command(engine, script, READ_ADMIN, function);
+    if script == Script::Convert {
+        command[2] = compressed::compress(&command[2]);
+    }
+    command
 }
 
 /// The command with which a backup dumps the database in the volume at this path.
@@ -111,7 +117,8 @@ pub fn archive_command(action: &str, volume: &str) -> Vec<String> {
 /// The command for a step of `replay.sh`.
 #[must_use]
 pub fn replay_command(arguments: &[&str]) -> Vec<String> {
-    bash(script!("postgres/replay"), &[&["replay"][..], arguments].concat())
+    let script = [script!("postgres/replay"), CALL].concat();
+    bash(&script, &[&["replay"][..], arguments].concat())
 }
 
 /// The text of a program that runs in place of `postgres`, from a directory in `PATH`. See
@@ -169,6 +176,15 @@ fn postgres(script: Script) -> &'static str {
             "postgres/copy"
         ),
         Script::Upgrade => script!("postgres/obstacle", "postgres/upgrade"),
+        Script::Convert => script!(
+            "space",
+            "postgres/collation",
+            "postgres/server",
+            "postgres/upgrade",
+            "postgres/replay",
+            "postgres/source",
+            "postgres/seed"
+        ),
         Script::Restore => script!("postgres/load", "postgres/server", "restore"),
     }
 }
@@ -176,7 +192,9 @@ fn postgres(script: Script) -> &'static str {
 /// These also work with MySQL. They ask the server which of the two it is.
 fn mariadb(script: Script) -> &'static str {
     match script {
-        Script::Admin | Script::Copy | Script::Upgrade => script!("mariadb/admin"),
+        Script::Admin | Script::Copy | Script::Upgrade | Script::Convert => {
+            script!("mariadb/admin")
+        }
         Script::Client => script!("wait", "mariadb/client"),
         Script::Import => script!("sniff", "space", "mariadb/load", "mariadb/import"),
         Script::Restore => script!("mariadb/load", "mariadb/server", "restore"),
@@ -185,7 +203,9 @@ fn mariadb(script: Script) -> &'static str {
 
 fn redis(script: Script) -> &'static str {
     match script {
-        Script::Admin | Script::Copy | Script::Upgrade | Script::Restore => script!("redis/admin"),
+        Script::Admin | Script::Copy | Script::Upgrade | Script::Convert | Script::Restore => {
+            script!("redis/admin")
+        }
         Script::Client => script!("wait", "redis/client"),
         Script::Import => script!("sniff", "space", "redis/import"),
     }

@@ -1,5 +1,6 @@
 //! Runs the [steps](crate::steps) that give a database other data, and cleans up if one fails.
 
+mod convert;
 mod fill;
 mod records;
 
@@ -199,17 +200,21 @@ impl Replacement<'_> {
         match step {
             Step::CreateCopy => Box::pin(self.create_copy()).await,
             Step::Check => Box::pin(self.check()).await,
+            Step::Seed => Box::pin(self.seed()).await,
             Step::Fence => Box::pin(self.fence()).await,
             Step::CopyAccounts => Box::pin(self.copy_accounts()).await,
             Step::Transfer => Box::pin(self.transfer()).await,
             Step::Recover => Box::pin(self.recover()).await,
             Step::CheckLoaded => Box::pin(self.check_loaded()).await,
-            Step::Compare => Box::pin(self.compare()).await,
-            Step::FenceCopy => Box::pin(self.fence_copy()).await,
+            Step::Convert => Box::pin(self.convert()).await,
             Step::Complete => Box::pin(self.complete()).await,
             Step::Switch => Box::pin(self.switch()).await,
             Step::Undo => Box::pin(self.undo()).await,
             Step::Unfence => Box::pin(self.unfence()).await,
+            Step::Analyze => {
+                Box::pin(self.analyze()).await;
+                Ok(())
+            }
             Step::RemoveCopy => Box::pin(self.remove_copy()).await,
         }
     }

@@ -17,6 +17,8 @@ pub(crate) enum Step {
     CreateCopy,
     /// Checks versions, extensions and disk space.
     Check,
+    /// Tests `pg_upgrade`, and copies the database's files while it accepts writes.
+    Seed,
     /// Makes the database read-only.
     Fence,
     /// Gives the copy the database's users, which a clone or an import doesn't bring.
@@ -27,10 +29,10 @@ pub(crate) enum Step {
     Recover,
     /// Fails if an import has left the copy empty.
     CheckLoaded,
-    Compare,
-    /// The deployment that switches can be rolled back. If the new server accepted writes before
-    /// that is ruled out, they could be lost.
-    FenceCopy,
+    /// Gives an upgrade's copy all data, from its seed or else from a dump, and checks it. The copy
+    /// then starts read-only, because the deployment that switches can be rolled back. If the new
+    /// server accepted writes before that is ruled out, they could be lost.
+    Convert,
     /// Starts the server of a restored copy, and allows a switch to it. A complete copy is never
     /// filled again or cleaned up, because it may have got writes during a switch that failed.
     Complete,
@@ -38,19 +40,21 @@ pub(crate) enum Step {
     Undo,
     /// Makes the database writable, whichever volume it has.
     Unfence,
+    /// Updates the planner's statistics.
+    Analyze,
     RemoveCopy,
 }
 
 impl Step {
     /// Whether a pair must be dissolved first. Its nodes would promote a fenced server, and its
-    /// standby would keep the old data.
+    /// standby would keep the old data. A seed can't follow a failover.
     pub(crate) fn needs_single_server(self) -> bool {
-        matches!(self, Self::Fence | Self::Switch | Self::Undo)
+        matches!(self, Self::Seed | Self::Fence | Self::Switch | Self::Undo)
     }
 
     /// Whether `db rm NAME-copy` may interrupt it. A deployment always runs to its end.
     pub(crate) fn can_be_cancelled(self) -> bool {
-        matches!(self, Self::Check | Self::Transfer | Self::Recover | Self::Compare)
+        matches!(self, Self::Check | Self::Seed | Self::Transfer | Self::Recover | Self::Convert)
     }
 }
 
@@ -119,12 +123,12 @@ impl<'p> Progress<'p> {
 
     fn of_fill(self, source: &DataSource, replaces: Option<&str>) -> Result<Vec<Step>, Outdated> {
         use Step::{
-            Check, Compare, Complete, CopyAccounts, CreateCopy, Fence, FenceCopy, Recover, Switch,
-            Transfer, Unfence,
+            Analyze, Check, Complete, Convert, CopyAccounts, CreateCopy, Fence, Recover, Seed,
+            Switch, Transfer, Unfence,
         };
         let is_upgrade = matches!(source, DataSource::Upgrade { .. });
         if self.has_switched() {
-            return Ok(Vec::from_iter(is_upgrade.then_some(Unfence)));
+            return Ok(if is_upgrade { vec![Unfence, Analyze] } else { Vec::new() });
         }
 
         let mut steps = match (self.own_copy(), &self.record.copy) {
@@ -143,7 +147,7 @@ impl<'p> Progress<'p> {
         match source {
             // The database may have been writable since an earlier transfer, so none is reused.
             DataSource::Upgrade { .. } => {
-                steps.extend([Check, Fence, Transfer, Compare, FenceCopy, Switch, Unfence]);
+                steps.extend([Check, Seed, Fence, Convert, Switch, Unfence, Analyze]);
             }
             DataSource::Restore { .. } => steps.extend([Recover, Complete]),
             DataSource::Clone(_) => steps.extend([Check, CopyAccounts, Transfer, Complete, Switch]),

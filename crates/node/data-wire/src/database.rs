@@ -7,6 +7,7 @@
 mod error;
 mod exec;
 mod logins;
+mod seed;
 mod server;
 mod standby;
 mod transfer;
@@ -14,6 +15,7 @@ mod upgrade;
 
 pub use error::EngineError;
 pub use logins::ExistingPassword;
+pub use seed::Seed;
 pub use server::DatabaseServer;
 pub use standby::{CommitOverride, ReplicationSettings, StandbyFacts};
 pub use transfer::{copy_accounts, copy_main_database};

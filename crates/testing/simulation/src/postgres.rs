@@ -39,6 +39,10 @@ pub(crate) struct DataDirectory {
     /// The password of each user.
     pub logins: BTreeMap<String, String>,
     pub files: ReadOnlyFiles,
+    /// The base backup that an upgrade keeps beside this directory.
+    pub seed: Option<Dump>,
+    /// What replaces the data at the next start.
+    pub upgraded: Option<Dump>,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -65,11 +69,13 @@ pub(crate) struct Commit {
     pub time: Timestamp,
 }
 
-/// The output of `pg_dumpall`.
+/// The output of `pg_dumpall`, or a base backup with its WAL.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Dump {
     pub rows: Vec<u64>,
     pub logins: BTreeMap<String, String>,
+    /// The end of the WAL.
+    pub position: String,
 }
 
 /// A server process.
@@ -93,6 +99,8 @@ impl DataDirectory {
             slot: None,
             logins: [("postgres".to_owned(), PASSWORD.to_owned())].into(),
             files: ReadOnlyFiles::default(),
+            seed: None,
+            upgraded: None,
         };
         directory.log(None);
         directory
@@ -124,7 +132,8 @@ impl DataDirectory {
 
 impl Dump {
     pub(crate) fn of(rows: &Rows, directory: &DataDirectory) -> Self {
-        Self { rows: rows.0.clone(), logins: directory.logins.clone() }
+        let position = directory.position().to_string();
+        Self { rows: rows.0.clone(), logins: directory.logins.clone(), position }
     }
 }
 
@@ -204,9 +213,13 @@ impl NodeDisk {
         let rival = self.servers().find(|(other, _)| self.memory.mounts[*other] == *path);
         assert!(rival.is_none(), "two servers run on {path}: {rival:?}");
 
-        let Content { postgres, .. } = self.volumes.get_mut(path).unwrap();
+        let Content { postgres, rows, .. } = self.volumes.get_mut(path).unwrap();
         let directory = postgres.get_or_insert_with(|| DataDirectory::new(major));
         assert_eq!(directory.major, major, "a server can't open the data of another version");
+        if let Some(upgraded) = directory.upgraded.take() {
+            rows.0 = upgraded.rows;
+            directory.logins = upgraded.logins;
+        }
         let server = Server {
             pod: pod.metadata.name.clone().unwrap(),
             service: ComposeSettings::of(&pod.metadata).unwrap().service,

@@ -178,6 +178,61 @@ fn the_settings_are_flushed_before_an_image_first_serves() {
     assert_eq!(String::from_utf8(output.stdout).unwrap(), "flushes pg_hba.conf\nserves\nserves\n");
 }
 
+/// Installs a seed, runs `$1`, and starts. Prints the files that remain, and whose they are.
+const MOCK_UPGRADE: &str = r#"
+    trap 'rm -r "$PGDATA"' EXIT
+    cd "$PGDATA"
+    give_to_server() { :; }
+    mkdir -p {.,"$scratch/new"}/{base,global}
+    for file in base/1 global/1 postgresql.conf; do
+        echo empty > "$file"
+        echo seed > "$scratch/new/$file"
+    done
+    touch base/2 "$collation_cache"
+    install_seed
+    [ -e recovery.conf ]
+    eval "$1"
+    install_upgraded
+    echo * base/* $(cat base/1 global/1 postgresql.conf)
+"#;
+
+#[test]
+fn a_start_gets_all_of_an_installed_seed_or_none_and_keeps_the_settings() {
+    let convert = functions(DatabaseEngine::Postgres, Script::Convert);
+    let parts = ["PGDATA=$(mktemp -d)", &convert, include_str!("postgres/start.sh"), MOCK_UPGRADE];
+    let installed = "base global postgresql.conf base/1 seed seed empty\n";
+    let discarded =
+        "base global pontoon-collation postgresql.conf base/1 base/2 empty empty empty\n";
+    for (before, expected) in [
+        ("", installed),
+        ("install_upgraded", installed),
+        ("rm -r base", installed),
+        ("rm -r base; mv \"$upgraded/base\" .", installed),
+        ("discard_seed", discarded),
+    ] {
+        let output = run(&parts, before);
+        assert_eq!(String::from_utf8(output.stdout).unwrap(), expected, "{before}");
+    }
+}
+
+#[test]
+fn only_the_upgrades_own_wal_setting_is_removed() {
+    let mock = r#"
+        trap 'rm -r "$PGDATA"' EXIT
+        give_to_server() { :; }
+        printf %s "$1" > "$PGDATA/postgresql.auto.conf"
+        release_wal
+        cat "$PGDATA/postgresql.auto.conf"
+    "#;
+    let upgrade = functions(DatabaseEngine::Postgres, Script::Upgrade);
+    let own = "wal_keep_size = '64MB'\n";
+    let settings = format!("{own}wal_keep_size = '+1024MB'\n");
+
+    let output = run(&["PGDATA=$(mktemp -d)", &upgrade, mock], &settings);
+
+    assert_eq!(String::from_utf8(output.stdout).unwrap(), own);
+}
+
 /// `$1` has the server's last option, and the state of its check.
 const MOCK_STARTED: &str = r#"
     PGDATA=$(mktemp -d)

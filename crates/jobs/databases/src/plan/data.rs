@@ -90,8 +90,8 @@ impl<'p> Planner<'p> {
         }
 
         let loss = format!(
-            "This upgrades {name} from {current} to {image}. The database is read-only while its \
-             data is copied, and restarts twice. {}",
+            "This upgrades {name} from {current} to {image}. The database restarts twice, and is \
+             read-only in between: briefly with pg_upgrade, or else while its data is dumped. {}",
             self.undo_note(database)
         );
         self.fill(database, DataSource::Upgrade { image }, loss)

@@ -3,12 +3,13 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use jiff::Timestamp;
 use pontoon_cluster::rpc::RpcError;
 use pontoon_compose::databases::volume_name;
 use pontoon_data_wire::database::{
-    DatabaseServer, ExistingPassword, compare, copy_accounts, copy_main_database, copy_server,
-    upgrade_obstacles,
+    Comparison, DatabaseServer, EngineError, ExistingPassword, compare, copy_accounts,
+    copy_main_database, copy_server, upgrade_obstacles,
 };
 use pontoon_data_wire::wal_archive::{self, RecoveryPoint};
 use pontoon_docker_types::app::AppService;
@@ -71,7 +72,7 @@ impl Replacement<'_> {
     }
 
     /// The server of the copy, for the steps between an upgrade's fence and its switch.
-    async fn copy_server(&self) -> Result<DatabaseServer, RpcError> {
+    pub(super) async fn copy_server(&self) -> Result<DatabaseServer, RpcError> {
         let copy = self.copy();
         if !self.is_upgrade() {
             return copy.responding().await;
@@ -101,6 +102,7 @@ impl Replacement<'_> {
         };
 
         if self.is_upgrade() {
+            copy.discard_seed().await.map_err(tool_error)?;
             self.check_upgrade(&source, &copy).await?;
         }
         let bytes = source.size().await.map_err(tool_error)?;
@@ -249,7 +251,6 @@ impl Replacement<'_> {
         let source = self.source_server().await?;
         let copy = self.copy_server().await?;
         let bytes = AtomicU64::new(0);
-        let copied = || format!("copied {}", format_size(bytes.load(Ordering::Relaxed)));
         self.attempt.report("copying the data");
 
         let transfer = async {
@@ -258,11 +259,22 @@ impl Replacement<'_> {
             }
             copy_main_database(&source, &copy, &bytes).await.map(|()| Vec::new())
         };
-        let mut transfer = Box::pin(transfer);
+        let notes = self.with_progress(&bytes, Box::pin(transfer)).await.map_err(tool_error)?;
+        notes.into_iter().for_each(|note| self.attempt.report(note));
+        Ok(())
+    }
+
+    /// Reports the count of bytes while a transfer runs, and after it has succeeded.
+    pub(super) async fn with_progress<T>(
+        &self,
+        bytes: &AtomicU64,
+        mut transfer: BoxFuture<'_, Result<T, EngineError>>,
+    ) -> Result<T, EngineError> {
+        let copied = || format!("copied {}", format_size(bytes.load(Ordering::Relaxed)));
         let mut reported = copied();
-        let notes = loop {
+        let output = loop {
             tokio::select! {
-                result = &mut transfer => break result.map_err(tool_error)?,
+                result = &mut transfer => break result?,
                 () = sleep(REPORT_INTERVAL) => {}
             }
             // The count stands still while the server builds indexes.
@@ -272,19 +284,21 @@ impl Replacement<'_> {
             }
         };
         self.attempt.report(copied());
-        notes.into_iter().for_each(|note| self.attempt.report(note));
-        Ok(())
+        Ok(output)
     }
 
     pub(super) async fn compare(&self) -> Result<(), RpcError> {
         self.attempt.report("comparing the copy with the original");
         let old = self.original().responding().await?;
         let new = self.copy_server().await?;
-        let equal = compare(&old, &new).await.map_err(tool_error)?;
+        self.report_comparison(compare(&old, &new).await.map_err(tool_error)?);
+        Ok(())
+    }
+
+    pub(super) fn report_comparison(&self, equal: Comparison) {
         let rows = if equal.rows == 1 { "row" } else { "rows" };
         let tables = if equal.tables == 1 { "table" } else { "tables" };
         self.attempt.report(format!("verified {} {rows} in {} {tables}", equal.rows, equal.tables));
-        Ok(())
     }
 
     pub(super) async fn check_loaded(&self) -> Result<(), RpcError> {

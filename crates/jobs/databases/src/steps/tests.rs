@@ -88,18 +88,17 @@ impl Model {
                 });
                 self.volumes.insert(volume, Volume::default());
             }
-            Step::Transfer | Step::Recover => {
+            Step::Seed | Step::Transfer | Step::Recover | Step::Convert => {
                 let rows = self.served().rows;
-                *self.copy() = Volume { rows, is_fenced: false };
+                *self.copy() = Volume { rows, is_fenced: step == Step::Convert };
             }
             Step::Fence => self.served().is_fenced = true,
-            Step::FenceCopy => self.copy().is_fenced = true,
             Step::Unfence => self.served().is_fenced = false,
             Step::Complete => self.record.copy.as_mut().unwrap().is_complete = true,
             Step::Switch => switch(&mut self.record, current, Timestamp::UNIX_EPOCH),
             Step::Undo => undo(&mut self.record, None),
             Step::RemoveCopy => self.record.copy = None,
-            Step::Check | Step::CheckLoaded | Step::Compare | Step::CopyAccounts => {}
+            Step::Check | Step::CheckLoaded | Step::CopyAccounts | Step::Analyze => {}
         }
         self.write();
     }
@@ -174,12 +173,16 @@ fn the_cleanup_of_a_failed_upgrade_can_be_interrupted_too() {
 }
 
 #[test]
-fn the_checks_come_before_the_fence_and_both_servers_are_read_only_during_the_switch() {
+fn the_checks_and_the_seed_come_before_the_fence_and_the_statistics_after_it() {
     let steps = Model::new().progress(ID, &upgrade()).remaining().unwrap();
     let position = |step| steps.iter().position(|other| *other == step).unwrap();
 
-    assert!(position(Step::Check) < position(Step::Fence));
-    assert!(position(Step::FenceCopy) < position(Step::Switch));
+    assert!(position(Step::Check) < position(Step::Seed));
+    assert_eq!(
+        steps[position(Step::Fence)..=position(Step::Unfence)],
+        [Step::Fence, Step::Convert, Step::Switch, Step::Unfence]
+    );
+    assert!(position(Step::Unfence) < position(Step::Analyze));
 }
 
 #[test]

@@ -142,7 +142,7 @@ pub async fn compare(
 }
 
 /// Each line has a row count, a checksum and a description, such as `3 -81 table app.public.users`.
-fn compare_checksums(old: &str, new: &str) -> Result<Comparison, EngineError> {
+pub(super) fn compare_checksums(old: &str, new: &str) -> Result<Comparison, EngineError> {
     fn description(line: &str) -> &str {
         line.splitn(3, ' ').last().unwrap_or(line)
     }

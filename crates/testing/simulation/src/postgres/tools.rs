@@ -24,7 +24,12 @@ const LOAD_MILLISECONDS_MAX: u64 = 2000;
 /// These empty the database before they read their input.
 const LOADS: [&str; 3] = ["load_server", "load_accounts", "import_dump"];
 /// The other functions at which a fault can come.
-const STEPS: [&str; 6] = [
+const STEPS: [&str; 11] = [
+    "keep_wal",
+    "load_base",
+    "load_wal",
+    "convert_seed",
+    "install_seed",
     "request_read_only",
     "make_writable",
     "dump_server",
@@ -164,6 +169,10 @@ fn boolean(value: bool) -> String {
     if value { "t" } else { "f" }.to_owned()
 }
 
+fn checksums(rows: &[u64]) -> String {
+    format!("{} {} table rows", rows.len(), rows.iter().sum::<u64>())
+}
+
 impl Instance<'_> {
     /// `input` is a password or a dump.
     fn call(&mut self, call: &Call, input: &str) -> Result<String, Failure> {
@@ -176,6 +185,11 @@ impl Instance<'_> {
             "is_read_only" if owner.is_none() => return Ok(boolean(false)),
             "make_writable" if !is_owner => return Ok(String::new()),
             "free_bytes" => return Ok((1_u64 << 40).to_string()),
+            "discard_seed" => {
+                self.directory.seed = None;
+                self.directory.upgraded = None;
+                return Ok(String::new());
+            }
             "has_failed_rebuild" => return Ok(boolean(false)),
             "print_instance" => return Ok(format!("{}\n1 1", self.server.started.as_second())),
             _ => self.connect()?,
@@ -193,17 +207,23 @@ impl Instance<'_> {
             "check_login" if password == Some(input) => "accepted".to_owned(),
             "check_login" => "rejected".to_owned(),
             "ensure_login" if password.is_some() && call.arguments[1] == "keep" => String::new(),
-            "dump_server" | "dump_accounts" | "export_for_clone" => {
+            "dump_programs" if random().is_multiple_of(3) => {
+                return Err(Failure::Sql("the new image has another C library"));
+            }
+            "new_checkpoint" => format!("{0}\n{0}", self.directory.position()),
+            "wal_end" if self.server.is_standby => self.directory.position().to_string(),
+            "wal_end" => return Err(Failure::Sql("the original database still accepts writes")),
+            "newest_segment" => self.seed().map(|seed| seed.position.clone()).unwrap_or_default(),
+            "convert_seed" => self.seed()?.position.clone(),
+            "seed_checksums" => checksums(&self.seed()?.rows),
+            "dump_server" | "dump_accounts" | "export_for_clone" | "dump_base" | "dump_wal" => {
                 json!(Dump::of(self.rows, self.directory)).to_string()
             }
-            "checksums" => {
-                format!("{} {} table rows", self.rows.0.len(), self.rows.0.iter().sum::<u64>())
-            }
+            "checksums" => checksums(&self.rows.0),
             // The database has no extensions, settings or other databases.
             "find_obstacles" | "used_modules" | "available_modules" | "other_databases"
-            | "dump_settings" | "load_settings" | "end_sessions" | "stale_databases" => {
-                String::new()
-            }
+            | "dump_settings" | "load_settings" | "end_sessions" | "stale_databases"
+            | "dump_programs" | "load_programs" | "advance_seed" | "analyze" => String::new(),
             function => self.change(function, argument, input).map(|()| String::new())?,
         })
     }
@@ -215,6 +235,12 @@ impl Instance<'_> {
             "request_read_only" => {
                 let owner = Some(argument.to_owned());
                 self.directory.files = ReadOnlyFiles { owner, has_standby_signal: true };
+            }
+            "keep_wal" => self.directory.files.owner = Some(argument.to_owned()),
+            "load_base" | "load_wal" => self.directory.seed = Some(dump()?),
+            "install_seed" => {
+                self.directory.upgraded = Some(self.seed()?.clone());
+                self.directory.seed = None;
             }
             "make_writable" => {
                 if std::mem::take(&mut self.server.is_standby) {
@@ -231,7 +257,7 @@ impl Instance<'_> {
                 self.directory.logins.remove(argument);
             }
             "load_accounts" | "import_dump" | "load_server" => {
-                let Dump { rows, logins } = dump()?;
+                let Dump { rows, logins, .. } = dump()?;
                 self.begin_write()?;
                 if function != "import_dump" {
                     self.directory.logins = logins;
@@ -243,6 +269,10 @@ impl Instance<'_> {
             _ => panic!("the function {function} is not simulated"),
         }
         Ok(())
+    }
+
+    fn seed(&self) -> Result<&Dump, Failure> {
+        self.directory.seed.as_ref().ok_or(Failure::Sql("there is no seed"))
     }
 
     fn connect(&self) -> Result<(), Failure> {

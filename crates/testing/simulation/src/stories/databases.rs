@@ -17,7 +17,7 @@ use crate::user::{Outcome, STACK, User, spec_of};
 pub(super) const STORIES: &[Story] = &[
     Story {
         name: "db-upgrade",
-        steps: 115,
+        steps: 145,
         seeds_in_ci: &[35],
         run: |user| upgrade(user).boxed_local(),
     },

@@ -291,7 +291,16 @@ fn wait_for_a_backup_of_the_new_volume(shop: &Shop) {
 
 fn an_upgrade_loses_no_write(shop: &Shop) {
     const STATE: &str = "select current_setting('server_version_num')::int / 10000, \
-                         current_setting('work_mem'), encode(lo_get(1000), 'escape')";
+                         current_setting('work_mem'), encode(lo_get(1000), 'escape'), \
+                         current_setting('wal_keep_size')";
+    // The image of version 17 is a later release than that of 18, whose pg_upgrade rejects the
+    // option `pg_attver` that it gives each column.
+    const DROP_COLUMN_OPTIONS: &str =
+        "update pg_attribute set attoptions = null where attrelid >= 16384";
+    let upgrade = || {
+        let output = shop.pontoon("db upgrade 18 --stack shop --yes").expect_ok();
+        format!("{}{}", output.out, output.err)
+    };
     shop.load("postgres18");
     shop.sql("select lo_from_bytea(1000, 'large'); create extension ltree");
     let setting = ["-c", "set role none", "-c", "alter system set work_mem = '9MB'"];
@@ -302,9 +311,12 @@ fn an_upgrade_loses_no_write(shop: &Shop) {
     assert!(error.contains("doesn't have the extension ltree"), "{error}");
     shop.sql("drop extension ltree");
 
-    shop.pontoon("db upgrade 18 --stack shop --yes").expect_ok();
+    shop.connect("shop", "postgres", &["-c", "set role none", "-c", DROP_COLUMN_OPTIONS]);
+    let log = upgrade();
+    assert!(log.contains("running pg_upgrade") && !log.contains("using a dump"), "{log}");
     shop.assert_no_write_is_lost(since);
-    assert_eq!(shop.sql(STATE), "18|9MB|large");
+    assert_eq!(shop.sql(STATE), "18|9MB|large|0");
+    shop.exec("shop_postgres", "cd $PGDATA && [ ! -e pontoon-seed ]").expect_ok();
     shop.assert_offers_tls();
 
     // A new stack with this name gets the upgraded database, and can still undo the upgrade. It
@@ -313,7 +325,7 @@ fn an_upgrade_loses_no_write(shop: &Shop) {
     shop.pontoon("stack rm shop").expect_ok();
     shop.pontoon(&format!("deploy {} --name shop", shop.path("shop"))).expect_ok();
     shop.assert_no_write_is_lost(since);
-    assert_eq!(shop.sql(STATE), "18|9MB|large");
+    assert_eq!(shop.sql(STATE), "18|9MB|large|0");
 
     let listed = shop.world.json_or_null("a", &["volume", "ls"]);
     let mut volumes = listed["volumes"].as_array().unwrap().iter();
@@ -330,6 +342,15 @@ fn an_upgrade_loses_no_write(shop: &Shop) {
     // The old volume has never seen this login.
     shop.pontoon("db rotate --stack shop").expect_ok();
     shop.pontoon("db undo --stack shop --yes").expect_ok();
-    assert_eq!(shop.sql(STATE), "17|9MB|large");
+    assert_eq!(shop.sql(STATE), "17|9MB|large|0");
+
+    shop.sql("create table names (name text collate unicode primary key)");
+    let since = shop.wait_for_a_write().len();
+    let log = upgrade();
+    assert!(log.contains("using a dump") && log.contains("uses ICU"), "{log}");
+    shop.assert_no_write_is_lost(since);
+    assert_eq!(shop.sql(STATE), "18|9MB|large|0");
+    shop.pontoon("db undo --stack shop --yes").expect_ok();
+    shop.sql("drop table names");
     shop.wait_for_a_write();
 }

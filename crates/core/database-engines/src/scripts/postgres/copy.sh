@@ -23,6 +23,7 @@ dump_settings() {
         WHERE starts_with(sourcefile, current_setting('data_directory') || '/')
             AND sourcefile NOT LIKE '%/pontoon-read-only'
             AND strpos(setting, 'pontoon_link_') = 0
+            AND NOT (name = 'wal_keep_size' AND starts_with(setting, '+'))
             AND lower(name) NOT IN ('data_directory', 'hba_file', 'ident_file')
         ORDER BY seqno"
     echo end

@@ -110,5 +110,3 @@ replay() {
     [ ! -e pontoon-collation ] || sed -i '2,$d' pontoon-collation
     rm -f backup_label.old tablespace_map.old postmaster.opts
 }
-
-"$@"

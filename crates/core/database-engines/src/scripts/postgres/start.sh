@@ -173,6 +173,23 @@ prepare_data() {
     trap - EXIT INT TERM QUIT
 }
 
+# Replaces the files of an empty server with those that `seed.sh` has left for it. That can only happen
+# while no server runs. After an interruption, this continues with the files that remain.
+install_upgraded() {
+    local path upgraded=${PGDATA:-}/pontoon-upgraded
+    [ -d "$upgraded" ] || return 0
+    rm -f "$PGDATA/$collation_cache"
+    for path in "$upgraded"/*; do
+        [ -e "$path" ] || continue
+        rm -rf "${PGDATA:?}/${path##*/}"
+        mv "$path" "$PGDATA"
+    done
+    sync "$upgraded" "$PGDATA"
+    rm -f "$PGDATA/recovery.conf"
+    rmdir "$upgraded"
+    sync "$PGDATA"
+}
+
 # The options that start no server. As root, the server refuses to start.
 starts_server() {
     local option
@@ -190,6 +207,7 @@ start_server() {
     PATH=${PATH//:"${0%/*}":/:}
     PATH=${PATH:1:-1}
     if starts_server "$@"; then
+        install_upgraded
         prepare_pair "$@"
         prepare_data "$@"
         prepare_tls "${0%/*}" "$@"

@@ -1,7 +1,8 @@
 # shellcheck shell=bash
 # The checks before and after a major upgrade, and read-only mode.
 
-# Tells our standby.signal from that of a real standby. Its first line names its operation.
+# Tells our standby.signal from that of a real standby. Its first line names its operation. It also
+# exists while that operation keeps WAL.
 marker=$PGDATA/pontoon-read-only
 
 major_version() {
@@ -147,11 +148,23 @@ is_owner() {
     [ -e "$marker" ] && { [ -z "$1" ] || [ "$1" = "$(read_only_owner)" ]; }
 }
 
+# Reverts `keep_wal`. The plus sign tells its setting from the user's, also after an ALTER SYSTEM has
+# rewritten the file.
+release_wal() {
+    local ours="^wal_keep_size = '+" settings=$PGDATA/postgresql.auto.conf
+    grep -qs "$ours" "$settings" || return 0
+    (umask 077 && sed "/$ours/d" "$settings" > "$settings.new")
+    give_to_server "$settings.new"
+    mv "$settings.new" "$settings"
+    (connect && sql --command 'SELECT pg_reload_conf()') > /dev/null 2>&1 || true
+}
+
 # make_writable [OWNER]: connecting can take long, so the owner is checked before each change.
 make_writable() {
     local owner=${1:-}
     is_owner "$owner" || return 0
     if is_users_standby; then
+        release_wal
         rm -f "$marker"
         return
     fi
@@ -164,29 +177,44 @@ make_writable() {
     fi
     is_owner "$owner" || return 0
     rm -f "$PGDATA/standby.signal"
+    release_wal
     sync "$PGDATA"
     rm -f "$marker"
 }
 
-# Prints `ROWS CHECKSUM DESCRIPTION` for each object. The checksum is a sum, so the order of the rows
-# doesn't matter. A load creates the tables of extensions, and refreshes materialized views.
+# pg_upgrade doesn't keep all of the planner's statistics.
+analyze() {
+    connect
+    each_database run_psql --command 'ANALYZE (SKIP_LOCKED)'
+}
+
+# checksums [ROWS]: prints `ROWS CHECKSUM DESCRIPTION` for each object. The checksum is a sum, so the
+# order of the rows doesn't matter. A load creates the tables of extensions, and refreshes materialized
+# views.
+#
+# With a number, this only reads the first rows in each table's files. It also leaves out sequences,
+# because the WAL has their values up to 32 steps ahead.
 checksums() {
     local sum="count(*), coalesce(sum(hashtextextended(content COLLATE \"C\", 0)), 0)"
     connect
     take_over pontoon-compare
     PGOPTIONS+=' -c TimeZone=UTC -c DateStyle=ISO -c IntervalStyle=postgres -c extra_float_digits=3'
     PGOPTIONS+=' -c bytea_output=hex -c lc_monetary=C -c quote_all_identifiers=off'
+    if [ -n "${1:-}" ]; then
+        PGOPTIONS+=' -c synchronize_seqscans=off -c max_parallel_workers_per_gather=0'
+        PGOPTIONS+=' -c enable_seqscan=on -c enable_indexscan=off -c enable_bitmapscan=off'
+    fi
     export PGCLIENTENCODING=SQL_ASCII PGTZ=UTC PGDATESTYLE=ISO
 
     sql --field-separator ' ' --command "SELECT $sum, 'role ' || quote_ident(rolname)
         FROM pg_authid, format('%s', (rolsuper, rolcanlogin, rolpassword)) AS content
         WHERE rolname !~ '^pg_' GROUP BY rolname"
-    each_database database_checksums "$sum"
+    each_database database_checksums "$sum" "${1:-ALL}"
 }
 
 database_checksums() {
     sql --field-separator ' ' --set sum="$1" <<< "
-        SELECT format('SELECT %s, %L FROM (SELECT ROW(%s)::text AS content FROM ONLY %s) AS rows',
+        SELECT format('SELECT %s, %L FROM (SELECT ROW(%s)::text AS content FROM ONLY %s LIMIT $2) AS rows',
             :'sum',
             format('%s %I.%s', CASE relkind WHEN 'S' THEN 'sequence' ELSE 'table' END,
                 current_database(), oid::regclass),
@@ -195,13 +223,13 @@ database_checksums() {
                     AND (relkind <> 'S' OR attname <> 'log_cnt')),
             oid::regclass)
         FROM pg_class AS class
-        WHERE relkind IN ('r', 'S') AND relpersistence <> 't' AND oid >= 16384
+        WHERE (relkind = 'r' OR relkind = 'S' AND '$2' = 'ALL') AND relpersistence <> 't' AND oid >= 16384
             AND relnamespace::regnamespace::text <> 'information_schema'
             AND NOT EXISTS (SELECT FROM pg_depend
                 WHERE classid = 'pg_class'::regclass AND objid = class.oid AND deptype = 'e') \\gexec
         SELECT $1, format('the large objects of %I', current_database()) FROM (
             SELECT oid::text AS content FROM pg_largeobject_metadata
-            UNION ALL SELECT (loid, pageno, bytes)::text
-                FROM pg_largeobject, btrim(data, '\\x00') AS bytes WHERE bytes <> ''
+            UNION ALL (SELECT (loid, pageno, bytes)::text
+                FROM pg_largeobject, btrim(data, '\\x00') AS bytes WHERE bytes <> '' LIMIT $2)
         ) AS pages"
 }
