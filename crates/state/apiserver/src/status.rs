@@ -30,7 +30,12 @@ pub(crate) fn with_patched_status(
     let mut body = only_status(status.map_err(|e| object_error(&e))?);
     patch::merge(&mut body, patch).map_err(|e| patch_error(&e))?;
     chain.decode(&mut body, None)?;
-    with_status(current, &body, chain.options)
+    // Some kinds can't be decoded without their specification.
+    if validate::types(current.resource, &body).is_err() {
+        return Ok(None);
+    }
+    check_identity(&body, current)?;
+    replace_status(current, body["status"].take(), chain.options)
 }
 
 /// Whether a merge patch has nothing but a status and preconditions.
