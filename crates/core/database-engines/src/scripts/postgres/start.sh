@@ -186,7 +186,7 @@ install_upgraded() {
     done
     sync "$upgraded" "$PGDATA"
     rm -f "$PGDATA/recovery.conf"
-    rmdir "$upgraded"
+    rm -r "$upgraded"
     sync "$PGDATA"
 }
 
