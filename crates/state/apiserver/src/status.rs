@@ -30,7 +30,7 @@ pub(crate) fn with_patched_status(
     let mut body = only_status(status.map_err(|e| object_error(&e))?);
     patch::merge(&mut body, patch).map_err(|e| patch_error(&e))?;
     chain.decode(&mut body, None)?;
-    // Some kinds can't be decoded without their specification.
+    // Only the whole object decides whether the types are wrong, and what the error says.
     if validate::types(current.resource, &body).is_err() {
         return Ok(None);
     }
