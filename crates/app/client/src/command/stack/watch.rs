@@ -21,7 +21,8 @@ use tokio::time::timeout;
 use super::client::StackClient;
 use crate::client::{DaemonClient, error_for_status, request};
 
-/// Longer than the time for which a deployment only watches its new replicas.
+/// A watch ends after this long without an event. A deployment is usually quiet for less, even
+/// while it waits to see that its new replicas stay up.
 const QUIET_MAX: Duration = Duration::from_secs(4);
 /// The stack's state comes at once, unless a proxy holds it back.
 const START_MAX: Duration = Duration::from_millis(1500);
@@ -144,7 +145,8 @@ mod tests {
             let text = format!("{states}{end}");
             for size in [1, 7, text.len()] {
                 let chunks = text.as_bytes().chunks(size).map(Bytes::copy_from_slice);
-                let found: Vec<u32> = objects(stream::iter(chunks.map(anyhow::Ok))).collect().await;
+                let found = objects::<u32, _>(stream::iter(chunks.map(anyhow::Ok)));
+                let found: Vec<u32> = found.collect().await;
                 assert_eq!(found, [1, 2]);
             }
         }
