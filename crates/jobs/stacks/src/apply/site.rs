@@ -250,7 +250,13 @@ impl SiteCheck<'_> {
             let judged = response.and_then(|it| self.judge(service, target, *check, it).ok());
             let status = match judged {
                 Some(status) => status,
-                None => self.wait_for(service, target, *check, &mut checked.warmed_up).await?,
+                None => {
+                    // Until now, its visitors may have got the errors of an app that was starting.
+                    if response.is_some() {
+                        checked.warmed_up = Some(Timestamp::now());
+                    }
+                    self.wait_for(service, target, *check, &mut checked.warmed_up).await?
+                }
             };
             checked.statuses.extend(status.map(|status| (target.name.clone(), status.as_u16())));
         }
