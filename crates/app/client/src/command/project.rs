@@ -7,7 +7,7 @@ use anyhow::Context;
 use http::Method;
 use pontoon_build_wire::{
     AnsweredOrder, EARLY_ANSWERS_HEADER, EarlyAnswers, LocalProject, PLAIN_ORDER_TYPE,
-    PROJECT_PROTOCOL, ProjectScope,
+    PROJECT_PROTOCOL, PlainResult, ProjectScope,
 };
 use pontoon_http::percent::encode;
 use pontoon_model::stack::StackName;
@@ -119,19 +119,33 @@ impl<'c> SharedFiles<'c> {
         stack: &StackName,
         order: &O,
     ) -> anyhow::Result<O::Result> {
+        // A cluster that refuses the user must get no file, so a request without any goes first.
+        let has_files = self.sent_directory.is_some() && self.cluster.is_remote();
+        if has_files && self.send_plain(stack, order, EarlyAnswers::default()).await.is_err() {
+            return self.order(stack, order).await;
+        }
         let answers = self.early_answers();
         self.local.take_notes().iter().for_each(|note| output::note(note));
+
+        // The manager may have questions, or only know streams. The stream also reports any error.
+        match self.send_plain(stack, order, answers).await {
+            Ok(Some(plain)) => serde_json::from_value(self.local.accept_result(plain)?)
+                .context("read the manager's result"),
+            Ok(None) | Err(_) => self.order(stack, order).await,
+        }
+    }
+
+    async fn send_plain<O: ProjectOrder>(
+        &self,
+        stack: &StackName,
+        order: &O,
+        answers: EarlyAnswers,
+    ) -> anyhow::Result<Option<PlainResult>> {
         let body = AnsweredOrder { order: serde_json::to_value(order)?, answers };
         let body = serde_json::to_value(body)?;
         let path = path(O::KIND, stack);
         let sent = self.cluster.call_with_type(Method::POST, &path, Some(&body), PLAIN_ORDER_TYPE);
-
-        // The manager may have questions, or only know streams. The stream also reports any error.
-        match sent.await.ok().and_then(|response| serde_json::from_value(response).ok()) {
-            Some(plain) => serde_json::from_value(self.local.accept_result(plain)?)
-                .context("read the manager's result"),
-            None => self.order(stack, order).await,
-        }
+        Ok(serde_json::from_value(sent.await?)?)
     }
 
     fn early_answers(&mut self) -> EarlyAnswers {
