@@ -1,9 +1,9 @@
 //! What a manager gets of a project.
 
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::{COMPOSE_FILE, DOCKERFILE, Laptop};
-use crate::world::run;
+use crate::world::{run, wait_until};
 
 /// The manager shares this disk, so it would find the file by itself.
 pub(super) fn a_file_outside_of_the_project_is_sent_only_if_it_is_named(laptop: &Laptop) {
@@ -32,6 +32,17 @@ pub(super) fn a_deploy_needs_no_permission_to_watch(laptop: &Laptop) {
     laptop.write("../quiet/compose.yaml", "services: {web: {image: 'box:1', scale: 0}}");
     let deployed = pontoon("deploy ../quiet");
     assert!(deployed.out.contains("quiet runs (deployment 1)"), "{deployed:?}");
+
+    // Only the version has needed a stream.
+    let streams = wait_until("the audit log has the deploy", || {
+        let log = std::fs::read_to_string(laptop.world.data_dir("a").join("audit.log")).ok()?;
+        let own = log.lines().filter(|line| line.contains("otto"));
+        let events = own.filter_map(|line| serde_json::from_str::<Value>(line).ok());
+        let streams = events.filter(|event| event["responseStatus"]["code"] == 101);
+        let paths = Vec::from_iter(streams.map(|event| event["requestURI"].to_string()));
+        paths.iter().any(|path| path.contains("/projects/version")).then_some(paths)
+    });
+    assert!(!streams.iter().any(|path| path.contains("/projects/name")), "{streams:?}");
 }
 
 pub(super) fn a_preview_lacks_the_variable_file_of_its_parent(laptop: &Laptop) {
