@@ -138,7 +138,7 @@ pub enum DbCommand {
     },
     /// Upgrade a database to a new version or another image
     #[command(
-        after_help = "Examples:\n  pontoon db upgrade 18\n  pontoon db upgrade pgvector/pgvector:pg18 reports\n  pontoon db upgrade 8.4 redis\n\nPostgreSQL is read-only during the upgrade, and its old volume is kept for `pontoon db undo`.\nOther databases get a snapshot, and restart on their volume."
+        after_help = "Examples:\n  pontoon db upgrade 18\n  pontoon db upgrade pgvector/pgvector:pg18 reports\n  pontoon db upgrade 8.4 redis\n\nPostgreSQL is read-only for part of the upgrade, and its old volume is kept for `pontoon db undo`.\nOther databases get a snapshot, and restart on their volume."
     )]
     Upgrade {
         /// Image tag, such as 18, or a full image name

@@ -12,25 +12,36 @@ use crate::servers::tool_error;
 /// writes as fast as the seed replays.
 const CLOSE_BYTES: u64 = 64 << 20;
 const CATCH_UPS_MAX: usize = 10;
+/// An older manager would resume the operation with a dump, and leave the seed in the new volume.
+const SEED_PROTOCOL: u32 = 11;
 
 impl Replacement<'_> {
     /// Leaves the copy with a seed that is almost up to date, or without any.
     pub(super) async fn seed(&self) -> Result<(), RpcError> {
         let original = self.original().responding().await?;
-        // An earlier attempt may have come as far as the fence.
-        if original.is_read_only().await.map_err(tool_error)? {
+        // An earlier attempt may have asked for the fence.
+        if original.read_only_owner().await.map_err(tool_error)?.is_some() {
             Box::pin(self.unfence()).await?;
         }
         let copy = self.copy().responding().await?;
         let seed = Seed { original: &original, copy: &copy };
-        match Box::pin(self.fill_seed(seed)).await {
-            Ok(()) => Ok(()),
-            Err(error) => self.fall_back(seed, error).await,
+        let instance = original.postgres_instance().await.map_err(tool_error)?;
+        let Err(error) = Box::pin(self.fill_seed(seed)).await else { return Ok(()) };
+
+        // A tool whose server goes away fails like any other.
+        let original = self.original().responding().await?;
+        if original.postgres_instance().await.map_err(tool_error)? != instance {
+            return Err(RpcError::unavailable(format!("{} has restarted", self.database.name)));
         }
+        self.fall_back(seed, error).await
     }
 
     /// The test has a base backup of its own, so that the disk never holds two.
     async fn fill_seed(&self, seed: Seed<'_>) -> Result<(), EngineError> {
+        if self.attempt.host.store().protocol() < SEED_PROTOCOL {
+            let why = "pg_upgrade is only used one hour after all managers are upgraded";
+            return Err(EngineError::Refused(why.to_owned()));
+        }
         Box::pin(seed.prepare(&self.attempt.run.id)).await?;
         self.attempt.report("testing pg_upgrade on a base backup");
         let bytes = AtomicU64::new(0);

@@ -169,7 +169,10 @@ fn boolean(value: bool) -> String {
     if value { "t" } else { "f" }.to_owned()
 }
 
-fn checksums(rows: &[u64]) -> String {
+/// A number as the last argument asks for a sample, which misses the latest rows.
+fn checksums(rows: &[u64], call: &Call) -> String {
+    let is_sample = call.arguments.last().is_some_and(|last| last.parse::<u32>().is_ok());
+    let rows = if is_sample { &rows[..rows.len().min(1)] } else { rows };
     format!("{} {} table rows", rows.len(), rows.iter().sum::<u64>())
 }
 
@@ -215,11 +218,11 @@ impl Instance<'_> {
             "wal_end" => return Err(Failure::Sql("the original database still accepts writes")),
             "newest_segment" => self.seed().map(|seed| seed.position.clone()).unwrap_or_default(),
             "convert_seed" => self.seed()?.position.clone(),
-            "seed_checksums" => checksums(&self.seed()?.rows),
+            "seed_checksums" => checksums(&self.seed()?.rows, call),
             "dump_server" | "dump_accounts" | "export_for_clone" | "dump_base" | "dump_wal" => {
                 json!(Dump::of(self.rows, self.directory)).to_string()
             }
-            "checksums" => checksums(&self.rows.0),
+            "checksums" => checksums(&self.rows.0, call),
             // The database has no extensions, settings or other databases.
             "find_obstacles" | "used_modules" | "available_modules" | "other_databases"
             | "dump_settings" | "load_settings" | "end_sessions" | "stale_databases"
@@ -237,6 +240,8 @@ impl Instance<'_> {
                 self.directory.files = ReadOnlyFiles { owner, has_standby_signal: true };
             }
             "keep_wal" => self.directory.files.owner = Some(argument.to_owned()),
+            // A replay stops without an error at a damaged record.
+            "load_wal" if random().is_multiple_of(3) => {}
             "load_base" | "load_wal" => self.directory.seed = Some(dump()?),
             "install_seed" => {
                 self.directory.upgraded = Some(self.seed()?.clone());

@@ -7,8 +7,8 @@
 
 scratch=$PGDATA/pontoon-seed
 upgraded=$PGDATA/pontoon-upgraded
-# What pg_upgrade needs of the old version.
-old_programs=(postgres pg_ctl pg_controldata pg_resetwal)
+# What pg_upgrade needs of the old version, and what checks a base backup.
+old_programs=(postgres pg_ctl pg_controldata pg_resetwal pg_verifybackup)
 
 # as_owner FUNCTION ARGUMENT...: PostgreSQL doesn't run as root. The script's input is an empty login.
 as_owner() {
@@ -30,6 +30,11 @@ extract() {
     wait "$tar"
     cat > /dev/null
     [ "$EUID" != 0 ] || chown -hR "$(stat -c %u:%g "$PGDATA")" "$scratch"
+}
+
+stop_seed() {
+    local file
+    for file in "$scratch"/*/postmaster.pid; do kill -QUIT "$(head -n 1 "$file")"; done
 }
 
 # use old|new: turns to a directory in the scratch space, and to the programs of its version.
@@ -85,6 +90,7 @@ load_base() {
 prepare_directories() {
     local initdb=()
     use old
+    quietly pg_verifybackup --no-parse-wal --quiet "$PGDATA"
     chmod 700 "$PGDATA"
     rm -f "$PGDATA"/{postgresql.auto.conf,standby.signal,pg_ident.conf}
     echo 'local all all trust' > "$PGDATA/pg_hba.conf"
@@ -112,7 +118,10 @@ newest_segment() {
 load_wal() { extract "$scratch/old/pg_wal"; }
 
 # advance_seed POSITION: replays the WAL up to this checkpoint.
-advance_seed() { as_owner replay_to "$1"; }
+advance_seed() {
+    watch_space "$scratch" stop_seed
+    as_owner replay_to "$1"
+}
 
 replay_to() {
     use old
@@ -137,7 +146,10 @@ with_server() {
 }
 
 # seed_checksums old|new [ROWS]
-seed_checksums() { as_owner checksums_of "$@"; }
+seed_checksums() {
+    watch_space "$scratch" stop_seed
+    as_owner checksums_of "$@"
+}
 
 checksums_of() {
     use "$1"
@@ -146,6 +158,7 @@ checksums_of() {
 
 # Replays all WAL, prints where it has ended, and runs pg_upgrade, which also flushes the files.
 convert_seed() {
+    watch_space "$scratch" stop_seed
     as_owner replay_all
     as_owner link_files
 }

@@ -3,7 +3,8 @@
 # the functions in seed.sh. That needs no login, and no replication slot.
 
 # Indexes are carried over, and only the C library is known to sort and classify text as before.
-other_collations() {
+# Other kinds of indexes, such as PGroonga's, have files that pg_upgrade leaves behind.
+index_obstacles() {
     sql --command "SELECT format('the database %I uses ICU or built-in collations', datname)
         FROM pg_database AS db WHERE datname = current_database() AND (
             to_jsonb(db) ->> 'datlocprovider' <> 'c'
@@ -18,7 +19,16 @@ other_collations() {
                 UNION SELECT used[1]::oid FROM pg_index,
                     regexp_matches(concat(indexprs, indpred), 'coll(?:id|Oid) ([0-9]+)', 'g') AS used)))
         UNION ALL SELECT 'TimescaleDB needs its own restore mode' FROM pg_extension
-            WHERE extname = 'timescaledb'"
+            WHERE extname = 'timescaledb'
+        UNION ALL SELECT format('the access method %I may keep its data in other files', amname)
+            FROM pg_am WHERE oid >= 16384 AND amname NOT IN ('bloom', 'hnsw', 'ivfflat')
+                AND oid IN (SELECT relam FROM pg_class)"
+}
+
+check_indexes() {
+    local obstacles
+    obstacles=$(each_database index_obstacles)
+    [ -z "$obstacles" ] || refuse "${obstacles%%$'\n'*}"
 }
 
 # libraries PROGRAM: those that it loads, apart from the C library, which the new image has.
@@ -37,11 +47,10 @@ archive() {
 # Writes a line each with the C library, the first superuser and the programs' directory, and then
 # an archive of what runs this version.
 dump_programs() {
-    local obstacles directory program files
+    local directory program files
     connect
     [ "$(sql --command 'SHOW server_version_num')" -ge 130000 ] || refuse "the server is older than version 13"
-    obstacles=$(each_database other_collations)
-    [ -z "$obstacles" ] || refuse "${obstacles%%$'\n'*}"
+    check_indexes
 
     directory=$(sql --command "SELECT setting FROM pg_config WHERE name = 'BINDIR'")
     files=$(
@@ -79,7 +88,7 @@ keep_wal() {
 dump_base() {
     connect
     exec pg_basebackup --no-password --pgdata=- --format=tar --wal-method=fetch --checkpoint=fast \
-        --no-manifest --no-estimate-size
+        --no-estimate-size
 }
 
 # Prints the position of a new checkpoint, from which the seed's next replay can start, and a later
@@ -92,10 +101,11 @@ new_checkpoint() {
         SELECT pg_switch_wal()"
 }
 
-# Prints where the WAL of a read-only server ends.
+# Prints where the WAL of a read-only server ends. The schema may have changed since the first check.
 wal_end() {
     [ "$(is_read_only)" = t ] || refuse "the original database still accepts writes"
     connect
+    check_indexes
     sql --command 'SELECT pg_last_wal_replay_lsn()'
 }
 

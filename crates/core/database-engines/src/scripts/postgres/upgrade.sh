@@ -203,6 +203,8 @@ checksums() {
     if [ -n "${1:-}" ]; then
         PGOPTIONS+=' -c synchronize_seqscans=off -c max_parallel_workers_per_gather=0'
         PGOPTIONS+=' -c enable_seqscan=on -c enable_indexscan=off -c enable_bitmapscan=off'
+        # A standby never releases the locks of a transaction that a crash has ended.
+        PGOPTIONS+=' -c lock_timeout=60s'
     fi
     export PGCLIENTENCODING=SQL_ASCII PGTZ=UTC PGDATESTYLE=ISO
 
