@@ -16,8 +16,8 @@ tests![idle_daemons_use_little_memory_and_cpu];
 const PERIOD: Duration = Duration::from_secs(5);
 /// The tests' build uses two thirds of this memory, and a quarter of this CPU time.
 const LIMITS: [(&str, Usage); 2] = [
-    ("leader", Usage { anonymous_kib: 21 << 10, millicores: 50 }),
-    ("worker", Usage { anonymous_kib: 9 << 10, millicores: 35 }),
+    ("leader", Usage { anonymous_kib: 19 << 10, millicores: 50 }),
+    ("worker", Usage { anonymous_kib: 7 << 10, millicores: 35 }),
 ];
 const TICK: Duration = Duration::from_millis(10);
 
