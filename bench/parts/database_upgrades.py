@@ -9,7 +9,16 @@ import time
 from shop import STACK, Shop
 
 # The start of each line that an upgrade prints.
-STEPS = ("creating", "checking", "testing", "copying", "restarting", "running", "switching", "allowing")
+STEPS = (
+    "creating",
+    "checking",
+    "testing",
+    "copying",
+    "restarting",
+    "running",
+    "switching",
+    "allowing",
+)
 # Four of these rows fill a page, and they are too short to be compressed.
 ROWS_PER_GB = 10**9 // 2048
 FILL = "insert into bulk select n, repeat(md5(n::text), 59) from generate_series(1, {rows}) as n"
