@@ -216,10 +216,14 @@ fn a_start_gets_all_of_an_installed_seed_or_none_and_keeps_the_settings() {
 }
 
 #[test]
-fn only_the_upgrades_own_wal_setting_is_removed() {
+fn only_the_upgrades_own_wal_setting_is_removed_even_by_two_processes_at_once() {
+    // A second process overtakes the first before it renames its file.
     let mock = r#"
         trap 'rm -r "$PGDATA"' EXIT
-        give_to_server() { :; }
+        give_to_server() (
+            give_to_server() { :; }
+            release_wal
+        )
         printf %s "$1" > "$PGDATA/postgresql.auto.conf"
         release_wal
         cat "$PGDATA/postgresql.auto.conf"

@@ -152,10 +152,12 @@ is_owner() {
 # rewritten the file.
 release_wal() {
     local ours="^wal_keep_size = '+" settings=$PGDATA/postgresql.auto.conf
+    # An operation and the stack's reconciler can both be here, and must not write the same file.
+    local new=$settings.$BASHPID
     grep -qs "$ours" "$settings" || return 0
-    (umask 077 && sed "/$ours/d" "$settings" > "$settings.new")
-    give_to_server "$settings.new"
-    mv "$settings.new" "$settings"
+    (umask 077 && sed "/$ours/d" "$settings" > "$new")
+    give_to_server "$new"
+    mv "$new" "$settings"
     (connect && sql --command 'SELECT pg_reload_conf()') > /dev/null 2>&1 || true
 }
 
