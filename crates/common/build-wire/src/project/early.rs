@@ -119,7 +119,7 @@ impl LocalProject {
         Ok(plain.result)
     }
 
-    /// What the user is still to be told about the answers so far.
+    /// Returns the messages for the user that have accumulated since the last call.
     pub fn take_notes(&mut self) -> Vec<String> {
         std::mem::take(&mut self.notes)
     }

@@ -50,7 +50,7 @@ pub struct LocalProject {
     /// Those that it has asked for in vain. A later file may still refer to them.
     withheld: BTreeSet<String>,
     warnings: BTreeSet<String>,
-    /// What the user is still to be told.
+    /// Messages for the user that have not been printed yet.
     pub(super) notes: Vec<String>,
 }
 
